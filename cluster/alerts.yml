@@ -66,7 +66,7 @@ groups:
         expr: holdfast_disk_nearly_full == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full. The cluster may refuse creates and imports."
+          summary: "The disk of {{ $labels.instance }} is nearly full. The cluster may refuse new accounts and new items."
 
       - alert: HoldfastDiskFullSoon
         expr: predict_linear(holdfast_rocksdb_disk_free_bytes[6h], 4 * 86400) < 0

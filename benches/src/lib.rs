@@ -72,11 +72,12 @@ impl Shard {
     /// Evaluates a request against the applied state and encodes the command to propose.
     pub fn propose(&self, request: &Request) -> Bytes {
         let rows = schema::RowView::new(Arc::from(self.engine.view()), self.realm.clone());
-        let rows = rows.for_a_plan(&self.state);
+        let rows = rows.for_a_plan(&self.state, 0);
         let context = Context {
             realm: self.realm(),
             now: NOW,
             log_clock: self.state.stamp.millis(),
+            doubt: Default::default(),
         };
         let plan = match evaluate(&rows, &context, request) {
             Ok(Evaluation::Propose(plan)) => plan,
@@ -106,6 +107,7 @@ impl Shard {
 
 fn encoded(mutation: Mutation) -> Bytes {
     command::encode(&Command {
+        era: 0,
         epoch: ShardEpoch(1),
         wall: NOW,
         body: Body::Mutate(mutation),

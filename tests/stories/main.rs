@@ -9,6 +9,7 @@ mod bad_input;
 mod bench;
 mod certificates;
 mod clients;
+mod clocks;
 mod command_line;
 mod console;
 mod credentials;

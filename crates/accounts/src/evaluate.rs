@@ -306,10 +306,10 @@ pub(crate) fn check_limits(
 /// Rejects a request id that was created before the request window or in the future. Request
 /// records are deleted after the window, so an older request might run a second time. The record of
 /// an id from the future would be kept for too long. The window is measured in log time, which all
-/// replicas share.
+/// replicas share. While that time is in doubt, it covers both times that may be true.
 fn check_birth(id: RequestId, ctx: &Context<'_>) -> Result<(), Rejection> {
-    let oldest = ctx.log_clock.minus(ctx.realm.config.request_window_ms);
-    let latest = ctx.now.plus(CLOCK_SKEW_MS_MAX);
+    let oldest = ctx.sure_time().minus(ctx.realm.config.request_window_ms);
+    let latest = ctx.now.plus(ctx.doubt.ignored_ms + CLOCK_SKEW_MS_MAX);
     match id.birth() {
         birth if birth < oldest => {
             reached!("request.expired");

@@ -300,7 +300,7 @@ fn take<V: View>(
 /// just proved control of it, so no quarantine applies, unless that would get around a restriction
 /// or a hold of the former owner. In a mirror, the source has decided.
 fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V::Error>> {
-    if claim.free_for(&draft.request.account, draft.ctx.log_clock) {
+    if claim.free_for(&draft.request.account, draft.ctx.sure_time()) {
         return Ok(true);
     }
     match (&draft.request.operation, claim.state) {
@@ -426,7 +426,7 @@ fn rewrite_claim_of_today<V: View>(
     let claim = draft.claim(&form)?.unwrap_or_else(|| Claim {
         owner: draft.request.account.clone(),
         state: ClaimState::Quarantined {
-            until: draft.ctx.log_clock,
+            until: draft.ctx.sure_time(),
         },
     });
     draft.put(RowKey::Claim(form), Row::Claim(claim));

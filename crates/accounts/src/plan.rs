@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::{Account, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Usage};
+use holdfast_types::{
+    Account, ClockDoubt, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Stamp, Usage,
+};
 
 use crate::{ChangeEvent, Outcome, RequestRecord, Row, RowKey};
 
@@ -14,8 +16,23 @@ pub struct Context<'a> {
     /// The later of wall clock and log clock. Used as the time of everything that is written.
     pub now: Millis,
     /// The log clock: the time that the log has reached. All replicas agree on it, so it decides
-    /// what has expired. A leader whose wall clock is ahead cannot end a quarantine early.
+    /// what has expired and is hidden.
     pub log_clock: Millis,
+    /// How far that time is in doubt.
+    pub doubt: ClockDoubt,
+}
+
+impl Context<'_> {
+    /// The time that has certainly passed. It decides all that cannot be undone, such as a purge or
+    /// the end of a quarantine.
+    pub fn sure_time(&self) -> Millis {
+        self.log_clock.minus(self.doubt.unconfirmed_ms)
+    }
+
+    /// The mark for a lifetime that begins now, if this time may have to be corrected.
+    pub(crate) fn doubted_stamp(&self) -> Option<Stamp> {
+        (self.doubt.unconfirmed_ms > 0).then(|| Stamp::in_era(self.doubt.era, self.now))
+    }
 }
 
 /// What to propose. It is applied as a whole if every guard still holds, and otherwise not at all.

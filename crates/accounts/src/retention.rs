@@ -28,13 +28,13 @@ pub fn expired<V: View>(
     view: &V,
     rules: &Retention,
     account: &Versioned<Account>,
-    log_clock: Millis,
+    sure_time: Millis,
 ) -> Result<Option<Expired>, V::Error> {
     let Versioned {
         value: account,
         stamp,
     } = account;
-    if let Some(limit) = inactive_until(rules, account, log_clock) {
+    if let Some(limit) = inactive_until(rules, account, sure_time) {
         let activity = view.get::<kind::Activity>(&account.id)?.map(|row| row.value);
         let used = last_use(account, *stamp, &activity.unwrap_or_default());
         if used <= limit {
@@ -45,7 +45,7 @@ pub fn expired<V: View>(
             }
         }
     }
-    let names = expired_attributes(rules, account, log_clock);
+    let names = expired_attributes(rules, account, sure_time);
     Ok((!names.is_empty()).then_some(Expired::Attributes(names)))
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn is_inactive<V: View>(
     account: &Account,
 ) -> Result<bool, Stop<V::Error>> {
     let (ctx, id) = (draft.ctx, &account.id);
-    let Some(limit) = inactive_until(&ctx.realm.config.retention, account, ctx.log_clock) else {
+    let Some(limit) = inactive_until(&ctx.realm.config.retention, account, ctx.sure_time()) else {
         return Ok(false);
     };
     let activity = draft.as_stored::<kind::Activity>(id)?;
@@ -66,15 +66,15 @@ pub(crate) fn is_inactive<V: View>(
 }
 
 /// The account is deleted if it was not used after this time. `None`: it stays in any case.
-fn inactive_until(rules: &Retention, account: &Account, log_clock: Millis) -> Option<Millis> {
-    let limit = Millis(log_clock.0.checked_sub(rules.inactive_ms?)?);
+fn inactive_until(rules: &Retention, account: &Account, sure_time: Millis) -> Option<Millis> {
+    let limit = Millis(sure_time.0.checked_sub(rules.inactive_ms?)?);
     // The deletion of a suspended account would end its ban.
     let is_exempt = account.state() != AccountState::Active || !account.legal_holds.is_empty();
     (!is_exempt && account.create_time <= limit).then_some(limit)
 }
 
 /// The attributes that the rules remove from this account at this time of the log clock.
-pub fn expired_attributes(rules: &Retention, account: &Account, log_clock: Millis) -> Vec<String> {
+pub fn expired_attributes(rules: &Retention, account: &Account, sure_time: Millis) -> Vec<String> {
     if !account.legal_holds.is_empty()
         || !matches!(account.state(), AccountState::Active | AccountState::Suspended)
     {
@@ -82,7 +82,7 @@ pub fn expired_attributes(rules: &Retention, account: &Account, log_clock: Milli
     }
     let names = account.attributes.iter().filter(|(name, attribute)| {
         let kept_ms = rules.attributes_ms.get(*name);
-        kept_ms.is_some_and(|ms| attribute.update_time.plus(*ms) <= log_clock)
+        kept_ms.is_some_and(|ms| attribute.update_time.plus(*ms) <= sure_time)
     });
     names.map(|(name, _)| name.clone()).collect()
 }

@@ -35,6 +35,7 @@ fn evaluated(
         realm: &realm,
         now: NOW.max(view.log_clock()),
         log_clock: view.log_clock(),
+        doubt: Default::default(),
     };
     let request = Request {
         realm: realm.number,

@@ -469,6 +469,7 @@ impl History {
             realm: &self.realm,
             now: self.wall.max(log_clock),
             log_clock,
+            doubt: Default::default(),
         };
         evaluate(view, &ctx, request)
     }

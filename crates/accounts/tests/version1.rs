@@ -115,6 +115,7 @@ impl World {
             realm: &self.realm,
             now: log_clock,
             log_clock,
+            doubt: Default::default(),
         };
         let request = Request {
             realm: self.realm.number,
@@ -582,6 +583,7 @@ fn an_exported_number_that_the_spelling_cannot_mean_is_refused() {
         realm: &world.realm,
         now: NOW,
         log_clock: NOW,
+        doubt: Default::default(),
     };
     for text in ["+41445550199", "+495123456789", "044 555 01 02", "x"] {
         let identifier = NewIdentifier {

@@ -19,6 +19,7 @@ mod withdrawals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
@@ -27,8 +28,8 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Deletion, Erasure,
-    Feature, Millis, Realm, RealmNumber,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Correction,
+    Deletion, Erasure, Feature, Millis, Realm, RealmNumber, Stamp,
 };
 
 use self::fates::{Fates, name_of, subjects};
@@ -151,10 +152,12 @@ impl Erasing<'_> {
         }
         steps.sort_by_key(|(time, ..)| *time);
         for (time, realm, step) in steps {
+            // A time from a wrong future must not move the log clock there.
             InRealm::new(self, state, realm)
-                .take(step, time, &mut repeated)
+                .take(step, time.min(self.latest()), &mut repeated)
                 .await?;
         }
+        self.rise_above_the_ledger(state).await?;
         self.pause(state, &mut repeated).await?;
         // What was spared is news to the related clusters, so it goes into the new ledger's files.
         let inherited = ledger::last(&*state.view())?;
@@ -180,6 +183,30 @@ impl Erasing<'_> {
         state.apply(Body::Mutate(stages.mutation()), then).await?;
         self.audit(state).await?;
         Ok(repeated)
+    }
+
+    /// The latest time that a right clock can show.
+    fn latest(&self) -> Millis {
+        self.now.plus(CLOCK_SKEW_MS_MAX)
+    }
+
+    /// Begins a new era if the ledger has stamps that the new cluster's clock would not pass. Its
+    /// own entries must sort after those that it has repeated.
+    async fn rise_above_the_ledger(&self, state: &mut Amending) -> Result<(), Failed> {
+        let own = state.state().stamp;
+        let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
+        let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest())) else {
+            return Ok(());
+        };
+        let (time, level) = (own.millis(), Feature::ClockCorrection.level());
+        state.apply(Body::RaiseFeatureLevel { level }, time).await?;
+        let correction = Correction {
+            from: own,
+            by_ms: 0,
+            next: Stamp::in_era((newest.era() + 1).min(Stamp::ERA_MAX), time),
+        };
+        let body = schema::clock::read(&*state.view())?.set_clock(correction, Millis(u64::MAX));
+        Ok(state.apply(body, time).await?)
     }
 
     /// The newest feature that the changes need. A cluster has had those of its entries.
@@ -282,7 +309,7 @@ impl Erasing<'_> {
             .later
             .entries
             .last()
-            .map(|entry| entry.stamp.millis().plus(1));
+            .map(|entry| entry.stamp.millis().plus(1).min(self.latest()));
         let time = self.now.max(newest.unwrap_or_default());
         for realm in realms {
             let spared: Vec<_> = subjects(&realm.value, self.spared)

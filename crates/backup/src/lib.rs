@@ -26,6 +26,7 @@
 //! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
 #![forbid(unsafe_code)]
 
+mod corrected;
 mod erasing;
 mod error;
 mod format;
@@ -48,6 +49,7 @@ mod time;
 mod workers;
 mod write;
 
+pub use corrected::ArchivedCorrections;
 pub use erasing::{Erasing, Loss, Repeated, losses};
 pub use error::{BackupError, StoreError, Trouble};
 pub use format::Format;

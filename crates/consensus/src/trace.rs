@@ -42,6 +42,7 @@ pub(crate) fn of_command(command: &Command) -> Vec<String> {
         Body::Mutate(mutation) => mutation.events.first().cloned().into_iter().collect(),
         Body::Sequenced(sequenced) => sequenced.decode_rows().filter_map(event_in).collect(),
         Body::Tick
+        | Body::SetClock { .. }
         | Body::ExpireRequests { .. }
         | Body::TrimChanges { .. }
         | Body::RaiseFeatureLevel { .. } => Vec::new(),

@@ -138,6 +138,7 @@ impl Node {
             ..Mutation::default()
         });
         let command = EncodedCommand(command::encode(&Command {
+            era: 0,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body,

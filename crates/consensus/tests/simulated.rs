@@ -69,6 +69,7 @@ fn put(n: u64) -> EncodedCommand {
         ..Mutation::default()
     });
     EncodedCommand(command::encode(&Command {
+        era: 0,
         epoch: ShardEpoch(1),
         wall: Millis(1),
         body,

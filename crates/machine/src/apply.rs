@@ -73,7 +73,7 @@ pub fn apply<T: Tables>(
     index: u64,
     command: &Command,
 ) -> Result<Reply, ApplyError<T::Error>> {
-    let stamp = state.stamp.next(command.wall);
+    let stamp = command.stamp_after(state.stamp);
     if stamp.millis() > command.wall {
         reached!("machine.wall-behind-log-clock");
     }
@@ -95,6 +95,16 @@ pub fn apply<T: Tables>(
                 }
                 state.feature_level = state.feature_level.max(*level);
                 Reply::Applied { stamp }
+            }
+            // Another correction came first.
+            Body::SetClock { .. } if stamp.era() == state.stamp.era() => Reply::GuardFailed { guard: 0 },
+            Body::SetClock {
+                request_floor,
+                record,
+                ..
+            } => {
+                state.request_floor = state.request_floor.min(*request_floor);
+                mutate(state, tables, index, stamp, record)?
             }
             // It has its own stamps and its own digest.
             Body::Sequenced(sequenced) => return apply_sequenced(state, tables, index, sequenced),
@@ -238,7 +248,9 @@ fn extend_digest(state: &mut State, index: u64, command: &Command, reply: &Reply
             hasher.update(&current.0.to_be_bytes());
         }
     }
-    if let (Reply::Applied { .. }, Body::Mutate(mutation)) = (reply, &command.body) {
+    if let (Reply::Applied { .. }, Body::Mutate(mutation) | Body::SetClock { record: mutation, .. }) =
+        (reply, &command.body)
+    {
         let mut field = |family: u8, bytes: &Bytes| {
             hasher.update(&[family]);
             hasher.update(&(bytes.len() as u64).to_be_bytes());

@@ -14,10 +14,24 @@ pub struct Command {
     /// The shard's epoch as the proposer saw it. The command is refused if the epoch has changed by
     /// the time it is applied.
     pub epoch: ShardEpoch,
-    /// The proposer's wall clock. The log clock never goes back, even if the proposer's clock does.
+    /// The proposer's wall clock. The log clock does not go back if the proposer's clock does.
     pub wall: Millis,
+    /// The era of the log clock as the proposer saw it. If the log clock has been set back since,
+    /// `wall` is ignored.
+    pub era: u8,
     /// What to do.
     pub body: Body,
+}
+
+impl Command {
+    /// The stamp after `last` that this command gets, unless it has stamps of its own.
+    pub fn stamp_after(&self, last: Stamp) -> Stamp {
+        match self.body {
+            _ if self.era != last.era() => last.next(Millis(0)),
+            Body::SetClock { era, .. } if era > self.era => Stamp::in_era(era, self.wall),
+            _ => last.next(self.wall),
+        }
+    }
 }
 
 /// The kinds of command. [`Body::level`] gives the feature level each needs.
@@ -49,6 +63,15 @@ pub enum Body {
     },
     /// The rows of many requests, without guards.
     Sequenced(Sequenced),
+    /// Sets the log clock to the command's time, in a later era.
+    SetClock {
+        /// The new era.
+        era: u8,
+        /// The floor of request ids is lowered to this time, if it is later.
+        request_floor: Millis,
+        /// Writes the row that records the correction. It has no guards.
+        record: Mutation,
+    },
 }
 
 impl Body {
@@ -61,6 +84,7 @@ impl Body {
             | Body::TrimChanges { .. }
             | Body::RaiseFeatureLevel { .. } => Feature::Accounts.level(),
             Body::Sequenced(_) => Feature::Sequencer.level(),
+            Body::SetClock { .. } => Feature::ClockCorrection.level(),
         }
     }
 }

@@ -72,7 +72,7 @@ impl State {
                     self.stamp
                 }
             }
-            _ => self.stamp.next(command.wall),
+            _ => command.stamp_after(self.stamp),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::base::clock::ClockGuard;
 use crate::base::disk::DiskGuard;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::{Lifecycle, Phase, Tasks};
+use crate::base::steady_time::SteadyTime;
 use crate::config::Config;
 use crate::transport::Tls;
 use crate::transport::peers::Peers;
@@ -24,6 +25,7 @@ pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) clock_guard: ClockGuard,
+    pub(crate) steady_time: SteadyTime,
     pub(crate) disk: DiskGuard,
     pub(crate) admission: Admission,
     pub(crate) budget: Arc<Budget>,
@@ -45,6 +47,7 @@ impl Node {
         Node {
             budget: Arc::new(Budget::start(config.limits.worker_threads, tasks.clone())),
             clock_guard: ClockGuard::new(config.limits.clock_offset_ms_max),
+            steady_time: SteadyTime::default(),
             disk: DiskGuard::new(&config.disk),
             admission: Admission::new(&config.limits),
             fatal,
@@ -101,7 +104,7 @@ impl Node {
             reached!("disk.growth-refused");
             return Err(Failure::new(
                 Reason::DiskFull,
-                "the disk of the leader, or of too many other nodes, is nearly full: creates and imports are refused until \
+                "the disk of the leader, or of too many other nodes, is nearly full: new accounts and new items are refused until \
                  there is space again; reads, updates and deletes still work",
             ));
         }

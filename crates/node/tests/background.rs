@@ -268,6 +268,8 @@ async fn one_round_deletes_all_audit_records_that_are_too_old() {
     let engine = Arc::new(cluster.disks[&1].open().unwrap());
     let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(TwoDaysLater));
     cluster.nodes.insert(1, node.await.unwrap());
+    cluster.wait_ready().await;
+    Api::of(&cluster, 1).confirm_time(&TwoDaysLater).await;
     // The first round may come before the log clock has moved.
     sleep(Duration::from_secs(40)).await;
     let left = Api::of(&cluster, 1).ok("ListAuditRecords", json!({})).await;

@@ -89,6 +89,7 @@ impl World {
         let node = holdfast_node::start(cluster.configs[&1].clone(), engine, Arc::new(Ahead(hours)));
         cluster.nodes.insert(1, node.await.unwrap());
         cluster.wait_ready().await;
+        Api::of(cluster, 1).confirm_time(&Ahead(hours)).await;
         (Api::of(cluster, 1), view)
     }
 }

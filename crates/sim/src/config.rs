@@ -36,11 +36,14 @@ pub struct Configuration {
     pub disk: Disk,
     /// The realm's rules that affect what clients see.
     pub realm: RealmRules,
-    /// Release 0.1.0 created the cluster, and the upgrade from it becomes final once all nodes have
-    /// run for this long without a restart, in seconds. 0: it stays unfinished. `None`: this
+    /// An earlier release created the cluster, and the upgrade from it becomes final once all nodes
+    /// have run for this long without a restart, in seconds. 0: it stays unfinished. `None`: this
     /// release created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_final_after_s: Option<u64>,
+    /// Whether that was the last release. Otherwise it was 0.1.0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrades_from_last: bool,
     /// Whether the nodes have a root key, and so seal secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub root_key: bool,
@@ -64,6 +67,13 @@ pub struct Configuration {
     /// A bug to plant in this run, if the program was built with planted bugs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
+}
+
+impl Configuration {
+    /// Whether the cluster begins without the features after release 0.1.0.
+    pub fn begins_at_level_1(&self) -> bool {
+        self.upgrade_final_after_s.is_some() && !self.upgrades_from_last
+    }
 }
 
 /// Latency and loss of every message, in every direction.

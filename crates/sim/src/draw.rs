@@ -36,20 +36,22 @@ pub fn draw_phases(seed: u64) -> Configuration {
     let (mut faults, ending) = faults::draw(&mut choices, nodes, safety_ms);
     let founding = faults::draw_founding(&mut choices);
     let upgrade_final_after_s = upgrade(&mut choices);
-    if upgrade_final_after_s.is_some() {
+    let upgrades_from_last = upgrade_final_after_s.is_some() && choices.below(3) > 0;
+    let has_features = upgrade_final_after_s.is_none() || upgrades_from_last;
+    if !has_features {
         // The cluster would refuse both until the upgrade is final.
         workload.roles = false;
         realm.search = false;
     }
     faults::draw_story(&mut choices, &mut faults, nodes, safety_ms);
     // The cluster would refuse their calls until the upgrade is final.
-    workload.logins = upgrade_final_after_s.is_none() && choices.below(3) > 0;
+    workload.logins = has_features && choices.below(3) > 0;
     if workload.logins {
         realm.login_failures_max = workload::FAILURES_MAX;
     }
-    workload.items = upgrade_final_after_s.is_none() && choices.below(2) == 0;
+    workload.items = has_features && choices.below(2) == 0;
     let root_key = choices.below(4) > 0;
-    workload.privacy = root_key && upgrade_final_after_s.is_none() && choices.below(3) > 0;
+    workload.privacy = root_key && has_features && choices.below(3) > 0;
     let mut run = Configuration {
         seed,
         scenario: "swarm".to_owned(),
@@ -59,6 +61,7 @@ pub fn draw_phases(seed: u64) -> Configuration {
         disk,
         realm,
         upgrade_final_after_s,
+        upgrades_from_last,
         root_key,
         regions: None,
         workload,
@@ -72,8 +75,8 @@ pub fn draw_phases(seed: u64) -> Configuration {
     run
 }
 
-/// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, release 0.1.0 created the
-/// cluster. In half of these, the upgrade becomes final during the run, unless nodes restart too
+/// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, an earlier release created
+/// the cluster. In half of these, the upgrade becomes final during the run, unless nodes restart too
 /// often.
 fn upgrade(choices: &mut SplitMix64) -> Option<u64> {
     let soon = 6 + choices.below(20);

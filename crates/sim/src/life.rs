@@ -8,6 +8,7 @@
 //! |---|---|
 //! | *one history*, *nothing lost*, *nothing forgotten* | `judges::person`, after each request |
 //! | *ready* | `readiness`, all the time; `delays`, for expiry and slow links |
+//! | *true time* | `clocks`, while and after all clocks are wrong |
 //! | *receipts* | `receipts`, all the time |
 //! | *mirror* | `mirror`, while another database takes the writes |
 //! | *repair* | `repair`, after a job was stopped |
@@ -16,6 +17,7 @@
 //! the model is of no use after it.
 
 mod calls;
+mod clocks;
 mod delays;
 mod disasters;
 mod draw;
@@ -158,6 +160,11 @@ impl World<'_> {
             Chapter::SlowLink { kbit_per_s, is_new } => {
                 self.work_during(self.slow_link(*kbit_per_s, *is_new)).await
             }
+            Chapter::WrongClocks {
+                by_ms,
+                for_ms,
+                restarts,
+            } => Box::pin(self.wrong_clocks(*by_ms, *for_ms, *restarts)).await,
             Chapter::Restore { back } => self.restore(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair(fault, *for_ms)).await,

@@ -57,6 +57,8 @@ const TASKS_MORE_MAX: usize = 40;
 
 /// The mark at which a new cluster begins as if release 0.1.0 had created it.
 const FOUNDED_AT_LEVEL_1: &str = "founding.at-level-1";
+/// The same for the last release.
+const FOUNDED_AT_LAST_RELEASE: &str = "founding.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
@@ -115,14 +117,16 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
 /// odd seed, this makes one in four of them happen. In the others, none does. The configuration
-/// decides about [`FOUNDED_AT_LEVEL_1`].
+/// decides about [`FOUNDED_AT_LEVEL_1`] and [`FOUNDED_AT_LAST_RELEASE`].
 fn draw_luck(configuration: &Configuration) {
-    let founded_at_level_1 = configuration.upgrade_final_after_s.is_some();
+    let founded_at_level_1 = configuration.begins_at_level_1();
+    let is_upgraded = configuration.upgrade_final_after_s.is_some();
     let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_luck_hook(Box::new(move |name| match name {
         FOUNDED_AT_LEVEL_1 => founded_at_level_1,
+        FOUNDED_AT_LAST_RELEASE => is_upgraded,
         // A life waits for the first backup of each cluster, and a retry comes a minute later.
         "backup.interrupted" if is_life => false,
         _ => has_bad_luck && choices.below(4) == 0,

@@ -53,6 +53,15 @@ pub fn encode(command: &Command) -> Bytes {
         Body::RaiseFeatureLevel { level } => {
             Kind::RaiseFeatureLevel(proto::RaiseFeatureLevel { level: *level })
         }
+        Body::SetClock {
+            era,
+            request_floor,
+            record,
+        } => Kind::SetClock(proto::SetClock {
+            era: (*era).into(),
+            request_floor_ms: request_floor.0,
+            record: Some(mutation_to_proto(record)),
+        }),
         Body::Sequenced(sequenced) => Kind::Sequenced(proto::Sequenced {
             base: Bytes::copy_from_slice(&sequenced.base),
             seed: sequenced.seed,
@@ -65,6 +74,7 @@ pub fn encode(command: &Command) -> Bytes {
         level: command.body.level(),
         epoch: command.epoch.0,
         wall_ms: command.wall.0,
+        era: command.era.into(),
         body: Some(body),
     };
     let mut out = BytesMut::with_capacity(1 + message.encoded_len());
@@ -102,6 +112,11 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
         },
         Kind::TrimChanges(trim) => Body::TrimChanges { index: trim.index },
         Kind::RaiseFeatureLevel(raise) => Body::RaiseFeatureLevel { level: raise.level },
+        Kind::SetClock(set) => Body::SetClock {
+            era: era(set.era)?,
+            request_floor: Millis(set.request_floor_ms),
+            record: mutation_from_proto(set.record.unwrap_or_default())?,
+        },
         Kind::Sequenced(sequenced) => Body::Sequenced(Sequenced {
             base: sequenced.base[..]
                 .try_into()
@@ -126,8 +141,14 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
     Ok(Command {
         epoch: ShardEpoch(message.epoch),
         wall: Millis(message.wall_ms),
+        era: era(message.era)?,
         body,
     })
+}
+
+fn era(number: u32) -> Result<u8, UndecodableCommand> {
+    let era = u8::try_from(number).ok().filter(|era| *era <= Stamp::ERA_MAX);
+    era.ok_or_else(|| body(format!("there is no era {number}")))
 }
 
 fn body(what: impl Into<String>) -> UndecodableCommand {
@@ -288,6 +309,7 @@ mod tests {
 
     fn command(body: Body) -> Command {
         Command {
+            era: 0,
             epoch: ShardEpoch(1),
             wall: Millis(1_000),
             body,
@@ -380,7 +402,7 @@ mod tests {
     proptest! {
         #[test]
         fn round_trips(epoch: u64, wall: u64, body in arbitrary_body()) {
-            let command = Command { epoch: ShardEpoch(epoch), wall: Millis(wall), body };
+            let command = Command { era: 0, epoch: ShardEpoch(epoch), wall: Millis(wall), body };
             prop_assert_eq!(decode(&encode(&command)), Ok(command));
         }
 

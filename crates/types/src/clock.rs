@@ -19,31 +19,103 @@ impl Millis {
     }
 }
 
-/// The hybrid logical time of one change: milliseconds in the high 48 bits, a counter in the low
-/// 16.
+/// The hybrid logical time of one change: an *era* in the high 6 bits, then 42 bits of
+/// milliseconds, and a counter in the low 16.
 ///
 /// Stamps are unique and strictly increasing within a shard. The time in the newest one is the *log
 /// clock*, which decides when records expire. Stamps also serve as versions of rows: a row that was
 /// deleted and created again has another stamp than before. Source: Kulkarni et al., *Logical
 /// Physical Clocks*, 2014.
+///
+/// A log clock that is ahead is set back by beginning the next era. So stamps rise even then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
+const COUNTER_BITS: u32 = 16;
+const TIME_BITS: u32 = 42;
+
 impl Stamp {
+    /// The last era.
+    pub const ERA_MAX: u8 = 63;
+    /// The latest time that a leader stamps: the beginning of the year 2109.
+    pub const TIME_MAX: Millis = Millis(4_386_441_600_000);
+
     /// The stamp of the change after the one stamped `self`, if the leader's clock shows `wall`. It
     /// is later than `self`, even if that clock is behind.
     pub fn next(self, wall: Millis) -> Self {
-        Stamp((self.0 + 1).max(wall.0 << 16))
+        Stamp(self.0 + 1).max(Stamp::in_era(self.era(), wall))
     }
 
-    /// The earliest possible stamp of this millisecond.
+    /// The earliest possible stamp of this millisecond in the first era.
     pub fn first_of(time: Millis) -> Self {
-        Stamp(time.0 << 16)
+        Stamp::in_era(0, time)
+    }
+
+    /// The earliest possible stamp of this millisecond in this era.
+    pub fn in_era(era: u8, time: Millis) -> Self {
+        Stamp((u64::from(era) << TIME_BITS | time.0) << COUNTER_BITS)
+    }
+
+    /// The era.
+    pub fn era(self) -> u8 {
+        (self.0 >> (COUNTER_BITS + TIME_BITS)) as u8
     }
 
     /// The wall-clock part.
     pub fn millis(self) -> Millis {
-        Millis(self.0 >> 16)
+        Millis((self.0 >> COUNTER_BITS) & ((1 << TIME_BITS) - 1))
+    }
+}
+
+/// How far the leader doubts the cluster's time. All is zero while the clocks are right.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ClockDoubt {
+    /// By how much the log clock may be ahead. What cannot be undone waits for this much longer.
+    pub unconfirmed_ms: u64,
+    /// By how much the wall clocks have leapt without the log clock. The clocks of clients may have
+    /// leapt with them.
+    pub ignored_ms: u64,
+    /// The era of the log clock.
+    pub era: u8,
+}
+
+/// One occasion on which the log clock was set back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Correction {
+    /// From this stamp to the end of its era, the log clock was ahead.
+    pub from: Stamp,
+    /// By how much.
+    pub by_ms: u64,
+    /// The first stamp of the next era.
+    pub next: Stamp,
+}
+
+/// All corrections of a log clock, oldest first. They convert between stamps and true times.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Corrections(pub Vec<Correction>);
+
+impl Corrections {
+    /// By how much the time in this stamp was ahead.
+    pub fn error_ms(&self, stamp: Stamp) -> u64 {
+        // A leader of an earlier release may have stamped wrong times before `from`.
+        let covers = |one: &&Correction| {
+            stamp.era() == one.from.era() && (stamp >= one.from || stamp.millis() > one.next.millis())
+        };
+        self.0.iter().find(covers).map_or(0, |one| one.by_ms)
+    }
+
+    /// The true time of a stamp.
+    pub fn time_of(&self, stamp: Stamp) -> Millis {
+        stamp.millis().minus(self.error_ms(stamp))
+    }
+
+    /// The earliest stamp that a change at this true time can have.
+    pub fn stamp_at(&self, time: Millis) -> Stamp {
+        let Some(end) = self.0.iter().find(|one| time < one.next.millis()) else {
+            return Stamp::in_era(self.0.last().map_or(0, |one| one.next.era()), time);
+        };
+        let shown = Some(time.plus(end.by_ms)).filter(|shown| *shown >= end.from.millis());
+        Stamp::in_era(end.from.era(), shown.unwrap_or(time))
     }
 }
 
@@ -76,5 +148,32 @@ mod tests {
         assert!(second > first);
         assert_eq!(second.millis(), Millis(1_000));
         assert_eq!(second.next(Millis(2_000)).millis(), Millis(2_000));
+    }
+
+    #[test]
+    fn a_later_era_has_later_stamps_with_their_own_times() {
+        let (ahead, set_back) = (Stamp::first_of(Stamp::TIME_MAX), Stamp::in_era(1, Millis(5)));
+        assert!(set_back > ahead.next(Millis(0)));
+        let next = set_back.next(Millis(9));
+        assert_eq!((ahead.era(), next.era(), next.millis()), (0, 1, Millis(9)));
+        assert_eq!(
+            Stamp::in_era(Stamp::ERA_MAX, Stamp::TIME_MAX).era(),
+            Stamp::ERA_MAX
+        );
+    }
+
+    #[test]
+    fn corrections_convert_between_stamps_and_true_times() {
+        // From the true time 200 to 300, the log clock was ahead by 5,000.
+        let corrections = Corrections(vec![Correction {
+            from: Stamp::first_of(Millis(5_200)),
+            by_ms: 5_000,
+            next: Stamp::in_era(1, Millis(300)),
+        }]);
+        for (time, era, shown) in [(100, 0, 100), (250, 0, 5_250), (300, 1, 300), (5_250, 1, 5_250)] {
+            let stamp = Stamp::in_era(era, Millis(shown));
+            assert_eq!(corrections.stamp_at(Millis(time)), stamp);
+            assert_eq!(corrections.time_of(stamp), Millis(time));
+        }
     }
 }

@@ -108,6 +108,11 @@ features! {
         /// A new key for receipts, and giving up secrets whose root key is lost.
         KeyReplacement,
     }
+    // Release 0.5.0.
+    5 => {
+        /// Setting the log clock back.
+        ClockCorrection,
+    }
 }
 
 /// The newest feature level that this build supports.

@@ -158,6 +158,9 @@ pub struct Item {
     pub update_time: Millis,
     /// It is absent once the log clock has reached this time.
     pub expire_time: Option<Millis>,
+    /// When its lifetime began, if the log clock was in doubt then. If that time turns out wrong,
+    /// the expiry is corrected with it.
+    pub counted_from: Option<Stamp>,
     /// The merged account that it came from. It goes back there if the merge is undone.
     pub origin: Option<AccountId>,
     /// The caller whose share it counts against.

@@ -53,7 +53,7 @@ pub use account::{
     Account, AccountState, Attribute, AttributeValue, Deletion, LegalHold, Merge, Restriction,
 };
 pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
-pub use clock::{Clock, Expect, Millis, Stamp};
+pub use clock::{Clock, ClockDoubt, Correction, Corrections, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,
     PasskeyDetails, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
@@ -67,7 +67,7 @@ pub use item::{
 };
 pub use location::{Location, REBUILD_STEP, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
-pub use plural::{counted, one_or_many};
+pub use plural::{counted, one_or_many, span_text};
 pub use position::{Delivered, OlderChange, StreamPosition};
 pub use privacy::{
     CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention, every_key_of,

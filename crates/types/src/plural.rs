@@ -18,6 +18,21 @@ where
     format!("{number} {}", one_or_many(number, one, many))
 }
 
+/// A span of time in the largest unit of which it has two or more, such as `40 days`.
+pub fn span_text(ms: u64) -> String {
+    let units = [
+        (86_400_000, "days"),
+        (3_600_000, "hours"),
+        (60_000, "minutes"),
+        (1_000, "seconds"),
+    ];
+    let (size, name) = units
+        .into_iter()
+        .find(|(size, _)| ms >= 2 * size)
+        .unwrap_or((1, "ms"));
+    format!("{} {name}", ms.saturating_add(size / 2) / size)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -174,6 +174,8 @@ row_kinds! {
     Backup: Meta, Single(b'b'), Cluster, Plain, Plain;
     /// The feature level that the cluster was created with. Prefix.
     Founding: Meta, Single(b'f'), Cluster, Plain, Plain;
+    /// The unconfirmed part of the log clock, and its corrections. Prefix.
+    Clock: Meta, Single(b'z'), Cluster, Plain, Plain;
     /// The roles of callers, and revoked certificates. Prefix.
     Access: Meta, Single(b'w'), Cluster, Plain, Plain;
     /// The state machine's clock, epoch, floors and feature level. Prefix.

@@ -137,6 +137,13 @@ impl ClusterService for Node {
         unknown()
     }
 
+    async fn confirm_time(
+        &self,
+        _request: Request<v1::ConfirmTimeRequest>,
+    ) -> Result<Response<v1::ConfirmTimeResponse>, Status> {
+        unknown()
+    }
+
     async fn finalize_upgrade(
         &self,
         _request: Request<v1::FinalizeUpgradeRequest>,

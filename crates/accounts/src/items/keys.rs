@@ -77,7 +77,7 @@ impl<V: View> Draft<'_, V> {
             return Ok(None);
         };
         self.open_items(&owner)?;
-        let has_item = self.item(&ItemKey::new(&owner, place))?.is_some();
+        let has_item = self.item_or_hidden(&ItemKey::new(&owner, place))?.is_some();
         if !has_item {
             reached!("items.claim-of-a-dead-item");
         }

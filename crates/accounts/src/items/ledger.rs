@@ -106,10 +106,21 @@ impl<V: View> Draft<'_, V> {
 
     /// An item, if it exists.
     pub(crate) fn item(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
+        self.item_before(key, 0)
+    }
+
+    /// An item, if it exists or would come back with a correction of the log clock.
+    pub(crate) fn item_or_hidden(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
+        self.item_before(key, self.ctx.doubt.unconfirmed_ms)
+    }
+
+    /// An item, if it had not expired this long before the log clock.
+    fn item_before(&mut self, key: &ItemKey, ms: u64) -> Result<Option<Item>, Stop<V::Error>> {
         let row = self.item_row(key)?;
         let inventory = self.inventory(&key.account);
-        let item = row.filter(|item| inventory.has(&key.place.collection, item, self.ctx.log_clock));
-        let expiry = item.as_ref().and_then(|item| item.expire_time);
+        let item =
+            row.filter(|item| inventory.has(&key.place.collection, item, self.ctx.log_clock.minus(ms)));
+        let expiry = item.as_ref().and_then(|item| Some(item.expire_time?.plus(ms)));
         self.valid_until = earliest(self.valid_until, expiry);
         Ok(item)
     }
@@ -150,7 +161,7 @@ impl<V: View> Draft<'_, V> {
             rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
         });
         let is_deleted = inventory.has_deleted(&key.place.collection, item);
-        let now = self.ctx.log_clock;
+        let now = self.ctx.sure_time();
         match merge.filter(|merge| !is_deleted || (is_token && merge.undo_time > Some(now))) {
             Some(merge) => {
                 let survivor = merge.survivor.clone();
@@ -244,16 +255,22 @@ impl<V: View> Draft<'_, V> {
         true
     }
 
+    /// Whether a collection is full. Expired items take up room until the pass, so it cannot wait.
+    pub(crate) fn needs_room(&self, id: &AccountId) -> bool {
+        self.inventory(id).collections.iter().any(|(name, tally)| {
+            let rules = self.ctx.realm.config.collections.get(name);
+            rules.is_some_and(|rules| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max)
+        })
+    }
+
     /// Makes sure that a pass over the account's items begins at this time, or some time after it.
     pub(crate) fn want_pass(&mut self, id: &AccountId, time: Millis) {
-        let (now, declared) = (self.ctx.now, &self.ctx.realm.config.collections);
+        // What is due at once must stay so if the log clock is set back.
+        let now = self.ctx.now.minus(self.ctx.doubt.unconfirmed_ms);
+        let time = if time <= self.ctx.now { time.min(now) } else { time };
+        let needs_room = self.needs_room(id);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
-        // Expired items take up room until the pass, so a full collection cannot wait.
-        let needs_room = inventory.collections.iter().any(|(name, tally)| {
-            let rules = declared.get(name);
-            rules.is_some_and(|rules| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max)
-        });
         let rest_ms = if needs_room {
             0
         } else {

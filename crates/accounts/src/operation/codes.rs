@@ -48,7 +48,7 @@ pub(super) fn create<'a, V: View>(
         None => return Err(Stop::Refused(NOT_LISTED)),
     };
     let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
-    make_room(&mut codes, new.purpose, draft.ctx.log_clock);
+    make_room(&mut codes, new.purpose, draft.ctx.sure_time());
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
         hash: hash_of_code(&code),
@@ -74,7 +74,7 @@ pub(super) fn create<'a, V: View>(
 fn usable<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<Account, Stop<V::Error>> {
     let account = super::existing(draft)?;
     match account.deletion {
-        Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.log_clock)?,
+        Some(_) if purpose == CodePurpose::Return => require_undeletable(&account, draft.ctx.sure_time())?,
         _ => super::require_changeable(&account)?,
     }
     Ok(account)

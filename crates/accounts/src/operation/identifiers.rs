@@ -27,10 +27,10 @@ fn release<'a, V: View>(
     let request = draft.request;
     let named = draft.check.release(identifier, &request.actor.reason)?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
-    let log_clock = draft.ctx.log_clock;
+    let sure_time = draft.ctx.sure_time();
     let rests = |claim: &Claim| {
         claim.owner == account.id
-            && matches!(claim.state, ClaimState::Quarantined { until } if log_clock < until)
+            && matches!(claim.state, ClaimState::Quarantined { until } if sure_time < until)
     };
     let mut is_released = false;
     for form in resting_forms(identifier, &named.canonical, draft.ctx.realm) {

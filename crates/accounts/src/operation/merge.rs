@@ -163,7 +163,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
     let Some(merge) = &before.merge else {
         return forbidden(MergeObstacle::NotMerged);
     };
-    if merge.undo_time.is_none_or(|time| draft.ctx.log_clock >= time) {
+    if merge.undo_time.is_none_or(|time| draft.ctx.sure_time() >= time) {
         return forbidden(MergeObstacle::Final);
     }
     let mut all_remains = draft.as_stored::<kind::Remains>(&merge.survivor)?;
@@ -267,7 +267,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         subject: account.id.clone(),
         action: DueAction::EndMerge,
     };
-    let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.log_clock >= deadline;
+    let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.sure_time() >= deadline;
     let (true, Some(merge)) = (is_due, &account.merge) else {
         return Err(Stop::Refused(Refusal::StateForbids {
             state: account.state(),

@@ -23,7 +23,7 @@ fn retain<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> Result<Effect,
     if may_delete && retention::is_inactive(draft, &before)? {
         return Ok(delete(draft, None)?.because("the account was inactive for too long"));
     }
-    let names = retention::expired_attributes(rules, &before, ctx.log_clock);
+    let names = retention::expired_attributes(rules, &before, ctx.sure_time());
     if names.is_empty() {
         return Ok(Effect::none(before));
     }

@@ -23,7 +23,7 @@ pub(crate) fn purge<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Resu
         action: DueAction::PurgeAccount,
     };
     let planned = draft.find::<kind::Due>(&due)?.is_some();
-    if !planned || draft.ctx.log_clock < deadline {
+    if !planned || draft.ctx.sure_time() < deadline {
         reached!("account.purge-not-due-any-more");
         return Err(Stop::Refused(Refusal::StateForbids {
             state: before.state(),

@@ -35,6 +35,13 @@ pub(crate) fn record_login<V: View>(
     }
     let before = draft.as_planned::<kind::Activity>(&draft.request.account)?;
     let mut activity = before.clone();
+    // An attempt from a wrong future would keep failures from being counted until then.
+    let latest = draft.ctx.now.plus(CLOCK_SKEW_MS_MAX);
+    for last in [&mut activity.last_success, &mut activity.last_failure] {
+        if let Some(last) = last.as_mut().filter(|last| last.time > latest) {
+            last.time = attempt.time;
+        }
+    }
     record(&mut activity, login.succeeded, attempt);
     let is_counted = activity.failures > before.failures;
     let restricted = match is_counted {
@@ -82,7 +89,12 @@ fn locked_out(ctx: &Context<'_>, account: &Account, failures: u64) -> Option<Acc
     let restriction = Restriction {
         code: LOCKED_OUT.into(),
         create_time: ctx.now,
-        expire_time: Some(ctx.now.plus(config.login_lockout_ms)),
+        // Restrictions end by the sure time. A lockout must not last longer because of that.
+        expire_time: Some(
+            ctx.now
+                .minus(ctx.doubt.unconfirmed_ms)
+                .plus(config.login_lockout_ms),
+        ),
         actor: HOLDFAST.into(),
         case_reference: String::new(),
     };

@@ -72,14 +72,14 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         subject: before.id.clone(),
         action: DueAction::EndRestrictions,
     };
-    let log_clock = draft.ctx.log_clock;
-    if draft.find::<kind::Due>(&due)?.is_none() || log_clock < deadline {
+    let sure_time = draft.ctx.sure_time();
+    if draft.find::<kind::Due>(&due)?.is_none() || sure_time < deadline {
         return Err(Stop::Refused(Refusal::StateForbids {
             state: before.state(),
         }));
     }
     let mut after = before.clone();
-    let stands = |restriction: &Restriction| restriction.expire_time.is_none_or(|end| end > log_clock);
+    let stands = |restriction: &Restriction| restriction.expire_time.is_none_or(|end| end > sure_time);
     after.restrictions.retain(stands);
     reached!("account.restriction-ended");
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))

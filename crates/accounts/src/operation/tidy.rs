@@ -11,6 +11,10 @@ use crate::draft::{Draft, Effect, Stop};
 use crate::items::{earliest, needs_tidying};
 use crate::{ItemKey, Tidy, View};
 
+/// The pause between two passes over a full collection whose items wait for a confirmation of the
+/// time.
+const LOOK_AGAIN_MS: u64 = 10_000;
+
 pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
     let id = &draft.request.account;
@@ -35,12 +39,12 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
     if let Some(destination) = destination {
         draft.open_items(destination)?;
     }
-    let (config, log_clock) = (&draft.ctx.realm.config, draft.ctx.log_clock);
+    let (config, sure_time) = (&draft.ctx.realm.config, draft.ctx.sure_time());
     let mut next = step.next_expiry;
     for (key, item) in keys.iter().zip(rows) {
         let Some(item) = item else { continue };
         let expire_time = item.expire_time;
-        let is_gone = if !inventory.has(&key.place.collection, &item, log_clock) {
+        let is_gone = if !inventory.has(&key.place.collection, &item, sure_time) {
             reached!("items.row-removed");
             if !inventory.has_deleted(&key.place.collection, &item) && !inventory.is_set_aside {
                 draft.announce(key, true);
@@ -48,7 +52,7 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
             draft.set_item(key, None)?;
             true
         } else if let Some(to) =
-            destination.filter(|_| needs_tidying(&inventory, config, &key.place, &item, log_clock))
+            destination.filter(|_| needs_tidying(&inventory, config, &key.place, &item, sure_time))
         {
             let is_merge = matches!(inventory.moving, Some(Moving::ToSurvivor(_)));
             let origin = is_merge.then(|| id.clone());
@@ -75,7 +79,7 @@ fn move_item<V: View>(
     to: &AccountId,
 ) -> Result<bool, Stop<V::Error>> {
     let there = ItemKey::new(to, &key.place);
-    if draft.item(&there)?.is_some() {
+    if draft.item_or_hidden(&there)?.is_some() {
         return Ok(false);
     }
     reached!("items.moved");
@@ -89,11 +93,17 @@ fn end_pass<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Opti
         draft.inventory_mut(destination).moving = None;
         draft.inventory_mut(id).moving = None;
     }
-    let now = draft.ctx.now;
+    let (now, unconfirmed_ms) = (draft.ctx.now, draft.ctx.doubt.unconfirmed_ms);
+    let look_again = draft.needs_room(id).then(|| now.plus(LOOK_AGAIN_MS));
     let inventory = draft.inventory_mut(id);
     inventory.due = None;
     let has_deleted = inventory.collections.values().any(|tally| tally.deleted > 0);
-    if let Some(time) = earliest(inventory.soonest, has_deleted.then_some(now)) {
+    // An item that is only hidden stays until it has certainly expired.
+    let soonest = inventory.soonest.and_then(|time| match time <= now {
+        true => earliest(Some(time.plus(unconfirmed_ms)), look_again),
+        false => Some(time),
+    });
+    if let Some(time) = earliest(soonest, has_deleted.then_some(now)) {
         draft.want_pass(id, time);
     }
 }

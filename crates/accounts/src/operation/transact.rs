@@ -204,7 +204,13 @@ impl<'t> Party<'t> {
         }
         for (index, step, key) in self.steps() {
             if step.condition != ItemCondition::Any {
-                let item = draft.item(key)?;
+                // A logout must also end a session that is only hidden.
+                let item = match (&step.action, &step.condition) {
+                    (ItemAction::Delete, ItemCondition::Present | ItemCondition::Etag(_)) => {
+                        draft.item_or_hidden(key)?
+                    }
+                    _ => draft.item(key)?,
+                };
                 steps::require(&step.condition, item.as_ref())
                     .map_err(|obstacle| Refusal::Item { index, obstacle })?;
             }

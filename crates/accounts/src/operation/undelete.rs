@@ -12,7 +12,7 @@ pub(crate) fn undelete<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
     let before = super::existing(draft)?;
-    require_undeletable(&before, draft.ctx.log_clock)?;
+    require_undeletable(&before, draft.ctx.sure_time())?;
     super::check_etag(draft, before.revision, etag)?;
     let mut after = before.clone();
     after.deletion = None;
@@ -21,9 +21,9 @@ pub(crate) fn undelete<V: View>(
 
 /// Once the purge is due, it may happen at any moment. So a deletion can be undone only before
 /// then.
-pub(super) fn require_undeletable(account: &Account, log_clock: Millis) -> Result<(), Refusal> {
+pub(super) fn require_undeletable(account: &Account, sure_time: Millis) -> Result<(), Refusal> {
     match account.deletion {
-        Some(deletion) if log_clock < deletion.purge_time => return Ok(()),
+        Some(deletion) if sure_time < deletion.purge_time => return Ok(()),
         Some(_) => reached!("account.undelete-too-late"),
         None => {}
     }

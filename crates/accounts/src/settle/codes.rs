@@ -75,14 +75,15 @@ pub(crate) fn end_codes<V: View>(
     account: &AccountId,
     is_obsolete: impl Fn(&VerificationCode) -> bool,
 ) -> Result<(), Stop<V::Error>> {
-    let log_clock = draft.ctx.log_clock;
+    // A code that is only hidden would come back if the log clock is set back.
+    let sure_time = draft.ctx.sure_time();
     let mut codes = draft.as_planned::<kind::VerificationCodes>(account)?;
     let mut has_ended = false;
     for code in codes
         .iter_mut()
-        .filter(|code| code.is_valid(log_clock) && is_obsolete(code))
+        .filter(|code| code.is_valid(sure_time) && is_obsolete(code))
     {
-        code.expire_time = log_clock;
+        code.expire_time = sure_time;
         has_ended = true;
     }
     if has_ended {
@@ -99,7 +100,7 @@ pub(crate) fn store_codes<V: View>(
 ) {
     for code in codes
         .iter_mut()
-        .filter(|code| !code.is_valid(draft.ctx.log_clock))
+        .filter(|code| !code.is_valid(draft.ctx.sure_time()))
     {
         code.pending = None;
     }

@@ -136,6 +136,7 @@ impl World {
             realm: &self.realm,
             now: self.wall.max(log_clock),
             log_clock,
+            doubt: Default::default(),
         };
         evaluate(&self.view, &ctx, request)
     }

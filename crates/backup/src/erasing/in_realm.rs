@@ -50,7 +50,7 @@ impl<'r> InRealm<'r> {
 
     fn rows(&self) -> RowView {
         let rows = RowView::new(self.state.view(), self.realm.clone());
-        rows.opening(self.erasing.ring).for_a_plan(self.state.state())
+        rows.opening(self.erasing.ring).for_a_plan(self.state.state(), 0)
     }
 
     /// Undoes the merges that were undone later or are disputed, and separates the accounts of each
@@ -265,6 +265,7 @@ impl<'r> InRealm<'r> {
                 realm,
                 now: time.max(log_clock),
                 log_clock,
+                doubt: Default::default(),
             },
             &request,
         ) {

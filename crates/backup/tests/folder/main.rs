@@ -77,6 +77,7 @@ async fn put_value(group: &Group, n: u8, wall_ms: u64, value: Vec<u8>) -> u64 {
     let encoded = command::encode(&Command {
         epoch: ShardEpoch(1),
         wall: Millis(wall_ms),
+        era: 0,
         body: Body::Mutate(mutation),
     });
     let deadline = Instant::now() + Duration::from_secs(20);

@@ -602,6 +602,7 @@ mod tests {
             state.stamp = stamp;
             state.digest = sequenced.digest();
             let command = Command {
+                era: 0,
                 epoch: state.epoch,
                 wall: Millis(1),
                 body: Body::Sequenced(sequenced),
@@ -622,7 +623,12 @@ mod tests {
         let (mut log, mut machine, applied, fatal) = machine();
         let mut apply = async |index, body| {
             let (epoch, wall) = (applied.state().epoch, Millis(1));
-            let encoded = EncodedCommand(command::encode(&Command { epoch, wall, body }));
+            let encoded = EncodedCommand(command::encode(&Command {
+                era: 0,
+                epoch,
+                wall,
+                body,
+            }));
             let entry = LogEntry::new(log_id(1, index), Payload::Normal(encoded));
             log.append([entry.clone()], IOFlushed::noop()).await.unwrap();
             let entries = futures::stream::iter([Ok((entry, None))]);

@@ -159,6 +159,7 @@ mod tests {
 
     fn entry(index: u64, body: Body) -> LogEntry {
         let command = Command {
+            era: 0,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body,

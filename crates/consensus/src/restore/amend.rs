@@ -105,7 +105,13 @@ impl Amending {
             other => other,
         };
         let (epoch, last) = (self.state().epoch, self.position());
-        let command = EncodedCommand(command::encode(&Command { epoch, wall, body }));
+        let era = self.state().stamp.era();
+        let command = EncodedCommand(command::encode(&Command {
+            epoch,
+            wall,
+            era,
+            body,
+        }));
         let entry = LogEntry::new(log_id(last.term, last.index + 1), Payload::Normal(command));
         self.apply_entries(vec![entry]).await
     }

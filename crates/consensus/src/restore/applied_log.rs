@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_machine::Body;
 use holdfast_storage::command;
 use holdfast_types::Millis;
 
@@ -123,6 +124,20 @@ impl LogPart {
             Payload::Normal(encoded) => command::decode(&encoded.0).ok().map(|command| command.wall),
             _ => None,
         })
+    }
+
+    /// The index of the first entry that sets the log clock.
+    pub fn clock_setting(&self) -> Option<u64> {
+        let sets_clock = |entry: &&LogEntry| match &entry.payload {
+            Payload::Normal(encoded) => {
+                command::decode(&encoded.0).is_ok_and(|command| matches!(command.body, Body::SetClock { .. }))
+            }
+            _ => false,
+        };
+        self.entries
+            .iter()
+            .find(sets_clock)
+            .map(|entry| entry.log_id.index)
     }
 
     /// The size of the entries.

@@ -203,6 +203,7 @@ impl Log {
                         self.note_node_ids(rows.iter().map(|(family, key, _)| (*family, key)));
                     }
                     Body::Tick
+                    | Body::SetClock { .. }
                     | Body::ExpireRequests { .. }
                     | Body::TrimChanges { .. }
                     | Body::RaiseFeatureLevel { .. } => {}
@@ -229,6 +230,7 @@ impl Log {
             key,
         });
         Command {
+            era: 0,
             epoch: self.epoch,
             wall: self.time,
             body: Body::Mutate(Mutation {

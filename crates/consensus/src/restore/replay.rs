@@ -248,7 +248,7 @@ impl Replay {
         let mut latest = self.machine.state().stamp;
         for (at, entry) in entries.iter().enumerate() {
             if let Some(command) = command_of(entry)? {
-                latest = latest.next(command.wall);
+                latest = command.stamp_after(latest);
                 if let Body::Sequenced(sequenced) = &command.body {
                     latest = latest.max(sequenced.stamp);
                 }

@@ -58,6 +58,7 @@ pub(crate) fn account(key: &str, value: &str) -> Write {
 
 pub(crate) fn encoded(mutation: Mutation) -> EncodedCommand {
     EncodedCommand(command::encode(&Command {
+        era: 0,
         epoch: ShardEpoch(1),
         wall: Millis(1_000),
         body: Body::Mutate(mutation),

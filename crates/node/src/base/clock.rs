@@ -2,31 +2,27 @@
 //! entries.
 //!
 //! Each change gets a *stamp* from the leader's clock, and the time in the newest stamp is the *log
-//! clock*. Stamps rise whatever the leader's clock does, because each is later than the one before.
-//! But a leader whose clock is ahead moves the log clock ahead, too. Then request ids expire early
-//! and accounts are purged early, and this cannot be undone. So a node compares its clock with its
-//! peers' clocks, and does not lead while it is far from their median.
+//! clock*. A leader whose clock is ahead would move the log clock ahead, too. So a node compares
+//! its clock with its peers' clocks, and does not lead while it is far from their median.
 //!
 //! Between two comparisons, the node checks its wall clock against its monotonic clock. If the wall
 //! clock has jumped since a quorum agreed with it, the node stamps nothing until a quorum agrees
 //! again.
 //!
 //! Until a quorum has agreed once since the start, the node moves the log clock by at most
-//! [`LEAP_MS_MAX`]: after a power cut, a machine's clock may be years ahead.
+//! [`STEP_MS_MAX`]: after a power cut, a machine's clock may be years ahead. Clocks that are wrong
+//! together are the subject of [`steady_time`](super::steady_time).
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Clock, Millis};
+use holdfast_types::{Clock, Millis, span_text};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::steady_time::STEP_MS_MAX;
 use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
-
-/// How far a node may move the log clock before a quorum has agreed with its own clock,
-/// milliseconds.
-const LEAP_MS_MAX: u64 = 60_000;
 
 /// For how long after its time something may still be served or used, milliseconds. It covers the
 /// pause between two ticks of the log clock, and the usual difference between two nodes' clocks.
@@ -66,8 +62,8 @@ impl ClockGuard {
     /// voter that answered is ahead of this one. `began` has this node's wall clock and monotonic
     /// clock at the beginning of the round.
     ///
-    /// With fewer than two answers it is unclear whose clock is wrong. Then the last result stays,
-    /// unless the only peer agrees with this clock.
+    /// If as many clocks agree with this one as disagree, it is unclear which are wrong. Then the
+    /// last result stays.
     ///
     /// A quorum confirms the clock as it was at the beginning of the round. If the clock jumps
     /// during the round, the peers that answered before the jump have not agreed with its new time.
@@ -79,8 +75,7 @@ impl ClockGuard {
         }
         let offset = match ahead_ms[..] {
             [] => return,
-            [only] if near(&&only) => -only,
-            [_] => return,
+            _ if 2 * agreeing == 1 + ahead_ms.len() => return,
             _ => {
                 ahead_ms.sort_unstable();
                 // With an even number of peers, take the middle value that is nearer to this clock:
@@ -98,7 +93,7 @@ impl ClockGuard {
     /// Whether this node may stamp an entry at `now` when the log clock shows `log_clock`.
     pub(crate) fn may_stamp(&self, now: Millis, log_clock: Millis) -> bool {
         let believed = match self.confirmation() {
-            None => now <= log_clock.plus(LEAP_MS_MAX),
+            None => now <= log_clock.plus(STEP_MS_MAX),
             Some((then, at)) => {
                 let elapsed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let jumped = now.0.abs_diff(then.plus(elapsed).0);
@@ -122,6 +117,24 @@ impl ClockGuard {
             .confirmation()
             .map(|(then, at)| then.plus(at.elapsed().as_millis() as u64));
         now.max(steady.unwrap_or(now))
+    }
+
+    /// Why this node may not stamp. `None`: it may.
+    pub(crate) fn fault(&self, now: Millis, log_clock: Millis) -> Option<String> {
+        let offset_ms = self.offset_ms();
+        if self.may_stamp(now, log_clock) {
+            None
+        } else if !self.trusted() {
+            let side = if offset_ms > 0 { "ahead of" } else { "behind" };
+            Some(format!(
+                "its clock is {} {side} its peers' clocks",
+                span_text(offset_ms.unsigned_abs())
+            ))
+        } else if self.confirmed() {
+            Some("its clock has jumped, and no majority agrees with the new time".to_owned())
+        } else {
+            Some("no majority has agreed with its clock yet".to_owned())
+        }
     }
 
     /// Whether a quorum has agreed with this clock since the start.
@@ -157,7 +170,7 @@ mod tests {
     #[test]
     fn a_clock_is_trusted_unless_most_peers_disagree() {
         let guard = ClockGuard::new(500);
-        let table: [(&[i64], i64, bool); 9] = [
+        let table: [(&[i64], i64, bool); 11] = [
             (&[], 0, true),
             (&[9_000], 0, true),
             (&[10, -20], -10, true),
@@ -168,7 +181,10 @@ mod tests {
             // That result stays until a peer agrees with this clock.
             (&[], -8_000, false),
             (&[7_000], -8_000, false),
+            (&[9_000, 9_000, 2], -8_000, false),
             (&[40], -40, true),
+            // Two against two.
+            (&[9_000, 9_000, 2], -40, true),
             (&[-700, -900, -600, 4], 600, false),
         ];
         for (ahead, offset, trusted) in table {

@@ -16,4 +16,5 @@ pub(crate) mod lifecycle;
 pub(crate) mod random;
 pub(crate) mod spans;
 pub(crate) mod stages;
+pub(crate) mod steady_time;
 pub(crate) mod trace;

@@ -35,6 +35,7 @@ use prost::Message;
 use self::collected::Collected;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
+use crate::base::steady_time::STEP_MS_MAX;
 use crate::calls::access::shown::Allowances;
 use crate::calls::call::Call;
 use crate::calls::{Calls, router};
@@ -331,12 +332,13 @@ impl Waiting {
             collected.take()
         };
         for part in parts {
-            let now = calls
-                .node
-                .clock
-                .now()
-                .max(calls.shard.group.state().stamp.millis());
-            self.last = now.max(Millis(self.last.0 + 1));
+            // Each part needs a time of its own, but none from before the clock was set back.
+            let (now, next) = (calls.shard.wall(), self.last.plus(1));
+            self.last = if next > now.plus(STEP_MS_MAX) {
+                now
+            } else {
+                now.max(next)
+            };
             let (time, records) = (self.last, part.records);
             let mut parts = Vec::new();
             for (kind, groups) in part.by_kind() {

@@ -237,7 +237,7 @@ pub(crate) fn record(backups: &Backups) {
     let (index, state) = backups.shard.group.applied();
     backups.archive.note_digest(index, state.digest);
     let until = backups.archive.lock().archived_until;
-    let age_ms = until.map(|until| backups.node.clock.now().0.saturating_sub(until.0));
+    let age_ms = until.map(|until| backups.shard.wall().0.saturating_sub(until.0));
     let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
         Duration::from_millis(age_ms).as_secs_f64()
     });
@@ -254,7 +254,7 @@ pub(crate) fn condition(backups: &Backups) -> Option<Condition> {
         .max(Some(backups.node.started_wall))
         .unwrap_or_default();
     let mut found = Vec::new();
-    if since.plus(limit_ms) < backups.node.clock.now() {
+    if since.plus(limit_ms) < backups.shard.wall() {
         let until = state.archived_until.map(time_text);
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")

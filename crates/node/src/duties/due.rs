@@ -49,7 +49,11 @@ async fn round(calls: &Calls, duty: &Duty) -> Result<bool, Failure> {
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
         let due = duty.read(move |input| {
+            // A pass also finishes purges and merges, so it does not wait for a confirmed time.
+            let is_held =
+                |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
             dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
+                .filter(|row| !row.as_ref().is_ok_and(is_held))
                 .take(DUE_MAX)
                 .collect()
         });
@@ -89,14 +93,7 @@ async fn carry_out(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<Vec<Du
     let shard = &calls.shard;
     let turn = duty.turn().await;
     let read = rows.iter().cloned().map(|row| {
-        duty.read(move |input| {
-            due_request(
-                &input.view,
-                &input.shard.keys.ring,
-                &row,
-                input.state.stamp.millis(),
-            )
-        })
+        duty.read(move |input| due_request(&input.view, &input.shard.keys.ring, &row, input.sure_time))
     });
     let (mut entries, mut entry, mut items) = (Vec::new(), Vec::new(), 0);
     let mut orphans = Mutation::default();

@@ -21,8 +21,17 @@ pub(crate) async fn found_realm(writer: &Writer) -> Result<(), Failure> {
     }
     let mut has_level = false;
     let founding = if unlucky!("founding.at-level-1") {
-        // The simulation imitates clusters whose upgrade from 0.1.0 is unfinished.
+        // The simulation imitates clusters whose upgrade is unfinished.
         realms::found_default(1, 1)
+    } else if unlucky!("founding.at-last-release") {
+        feature_level::raise(
+            &writer.shard,
+            FEATURE_LEVEL - 1,
+            Deadline::after(PROPOSAL_TIMEOUT),
+        )
+        .await?;
+        has_level = true;
+        realms::found_default(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
     } else {
         // A new cluster has no earlier release to go back to. With the level of this release, no
         // member stores identifiers by the rules of 0.1.0.

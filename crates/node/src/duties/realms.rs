@@ -14,7 +14,7 @@ use crate::write::proposal;
 
 /// Purges the realms that are due. One that fails does not hold up the others.
 pub(crate) async fn purge_due(duty: &Duty) -> Result<(), Failure> {
-    let now = duty.shard.group.state().stamp.millis();
+    let now = duty.shard.sure_time(&*duty.shard.group.view())?;
     for realm in all_realms(&duty.shard)? {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
             duty.note(purge(duty, &realm, deletion).await);

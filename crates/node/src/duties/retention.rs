@@ -5,7 +5,7 @@ use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::change::ChangeLog;
-use holdfast_types::{AuditKind, Stamp};
+use holdfast_types::{AuditKind, Millis};
 
 use super::propose;
 use super::runner::{Duty, Step};
@@ -32,7 +32,7 @@ pub(crate) async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
             if *is_done {
                 return Ok(None);
             }
-            let oldest = input.state.stamp.millis().minus(days * DAY_MS);
+            let oldest = input.sure_time.minus(days * DAY_MS);
             let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_MAX)?;
             *is_done = writes.len() < AUDIT_ROWS_MAX;
             Ok((!writes.is_empty()).then(|| {
@@ -59,13 +59,13 @@ pub(crate) async fn trim(duty: &Duty) -> Result<(), Failure> {
         .view_at()
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     if let Some(index) = duty
-        .read(move |_| first_kept(&*view, applied, by_entries))
+        .read(move |input| first_kept(&*view, applied, by_entries, input.sure_time))
         .await?
     {
         propose(shard, Body::TrimChanges { index }).await?;
     }
     duty.scan((), |input, ()| {
-        let before = input.state.stamp.millis().minus(IMPORT_REST_MS);
+        let before = input.sure_time.minus(IMPORT_REST_MS);
         Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(Step::write))
     })
     .await
@@ -75,7 +75,12 @@ pub(crate) async fn trim(duty: &Duty) -> Result<(), Failure> {
 /// node's limit, which allows to delete those before `by_entries`. All realms share one log, so the
 /// most generous rules apply. `None`: there is too little to delete. `view` includes the log up to
 /// `applied`.
-fn first_kept(view: &dyn View, applied: u64, by_entries: u64) -> Result<Option<u64>, EngineError> {
+fn first_kept(
+    view: &dyn View,
+    applied: u64,
+    by_entries: u64,
+    sure_time: Millis,
+) -> Result<Option<u64>, EngineError> {
     let log = ChangeLog::open(view, SHARD, applied)?;
     let (mut retention_ms, mut bytes_max) = (0, 0);
     for realm in schema::realm::all(view) {
@@ -83,8 +88,8 @@ fn first_kept(view: &dyn View, applied: u64, by_entries: u64) -> Result<Option<u
         retention_ms = config.change_retention_ms.max(retention_ms);
         bytes_max = config.change_log_bytes_max.max(bytes_max);
     }
-    let oldest = log.state.stamp.millis().minus(retention_ms);
-    let by_time = log.first_at(Stamp::first_of(oldest))?;
+    let oldest = schema::clock::corrections(view)?.stamp_at(sure_time.minus(retention_ms));
+    let by_time = log.first_at(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
     let by_size = log.newest_within(bytes_max)?;
     // The newest change that the rules no longer keep stays, too. It proves that nothing is missing
@@ -105,7 +110,7 @@ mod tests {
     use holdfast_machine::{State, envelope, layout};
     use holdfast_storage::engine::{Batch, Engine};
     use holdfast_storage::faulty::FaultyDisk;
-    use holdfast_types::{AccountId, Actor, Family, Millis, Realm, RealmConfig, RealmId, RealmNumber};
+    use holdfast_types::{AccountId, Actor, Family, Realm, RealmConfig, RealmId, RealmNumber, Stamp};
 
     use super::*;
 
@@ -156,7 +161,7 @@ mod tests {
             0 => 0,
             _ => hours * 10 - entries_max,
         };
-        first_kept(&*engine.view(), hours * 10, by_entries).unwrap()
+        first_kept(&*engine.view(), hours * 10, by_entries, Millis(hours * HOUR_MS)).unwrap()
     }
 
     #[test]

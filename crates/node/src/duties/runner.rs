@@ -16,6 +16,7 @@ use holdfast_accounts::Request;
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::reached;
 use holdfast_storage::engine::{EngineError, View};
+use holdfast_types::Millis;
 use holdfast_wire::status::{Reason, settles};
 use holdfast_wire::v1;
 use parking_lot::Mutex;
@@ -116,6 +117,8 @@ pub(crate) struct Input {
     pub(crate) view: Arc<dyn View>,
     /// The machine's state in that view.
     pub(crate) state: State,
+    /// The time that has certainly passed in that view.
+    pub(crate) sure_time: Millis,
 }
 
 /// What a step does. It may do nothing but move the position.
@@ -216,10 +219,18 @@ impl Duty {
     ) -> Result<T, Failure> {
         let (shard, view) = (self.shard.clone(), self.shard.group.view());
         let (state, budget) = (shard.state_in(&*view)?, &self.shard.node.budget);
+        let sure_time = shard.sure_time(&*view)?;
         let (_, read) = budget
-            .run(budget.priority(), Input { shard, view, state }, |input| {
-                read(input)
-            })
+            .run(
+                budget.priority(),
+                Input {
+                    shard,
+                    view,
+                    state,
+                    sure_time,
+                },
+                |input| read(input),
+            )
             .await;
         read.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_consensus::{MemberRole, MemberStatus, StateDigest};
-use holdfast_markers::{planted, reached};
+use holdfast_markers::planted;
+use holdfast_types::Stamp;
 use holdfast_wire::internal::ReportRequest;
 use tokio::time::Instant;
 
-use crate::members::leadership::hand_over;
+use crate::members::fitness::Handover;
 use crate::members::replicas::{self, Replica};
 use crate::members::{Members, joining, messages, removal};
 
@@ -66,8 +67,9 @@ impl Round {
     }
 }
 
-/// Compares again and again, and hands over leadership while this clock is far from the others.
+/// Compares again and again, and hands over leadership while this node is unfit for it.
 pub(crate) async fn repeat(members: Arc<Members>) {
+    let mut handover = Handover::default();
     loop {
         // The pauses are short until a quorum has agreed once, because a leader may have to wait
         // for that.
@@ -110,15 +112,9 @@ pub(crate) async fn repeat(members: Arc<Members>) {
             .node
             .clock_guard
             .measured(began, round.ahead_ms, round.voters);
+        members.shard.advance_time();
         replicas::compare(&members, others, status.voter_sets).await;
-        if !members.node.clock_guard.trusted() && members.shard.leadership().is_me {
-            reached!("clock.leadership-given-up");
-            tracing::warn!(
-                ahead_ms = members.node.clock_guard.offset_ms(),
-                "this node's clock differs too much from its peers' clocks: it hands leadership over"
-            );
-            hand_over(&members.shard, Instant::now() + Duration::from_secs(5)).await;
-        }
+        handover.if_unfit(&members.shard).await;
     }
 }
 
@@ -147,6 +143,14 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
         return None;
     }
     joining::heed(&members.shard, &report);
+    if report.steady_stamp != 0 {
+        let steady_time = &members.node.steady_time;
+        steady_time.learn(
+            Stamp(report.steady_stamp),
+            true,
+            members.shard.group.state().stamp,
+        );
+    }
     members.contacts.heard(members.node.id(), &report);
     members.writer.reported_levels.keep(member.id, &report);
     let location = messages::location_in(&report);

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::changes::may_vote;
 use super::refusals::{member, refused_member};
-use super::roster;
+use super::{fitness, roster};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
@@ -53,7 +53,7 @@ pub(crate) async fn step_down(shard: &Shard, deadline: Instant) -> Result<(), Me
     Ok(())
 }
 
-/// Hands leadership to `to`. Without `to`, hands it to a voter that answers and is not draining, if
+/// Hands leadership to `to`. Without `to`, hands it to a voter that answers and is fit to lead, if
 /// there is one.
 async fn transfer(shard: &Shard, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, MembershipError> {
     let avoid = match to {
@@ -123,12 +123,15 @@ async fn not_draining(
 /// answer are draining.
 pub(crate) async fn not_the_last(shard: &Shard, deadline: Instant) -> Result<(), Failure> {
     let others = other_voters(shard, &shard.group.status(), deadline).await;
-    if others.iter().any(|(_, draining)| *draining == Some(false)) {
+    if others
+        .iter()
+        .any(|(_, report)| report.as_ref().is_some_and(|report| !report.draining))
+    {
         return Ok(());
     }
     let draining: Vec<String> = others
         .iter()
-        .filter(|(_, draining)| draining.is_some())
+        .filter(|(_, report)| report.is_some())
         .map(|(node, _)| node.to_string())
         .collect();
     if draining.is_empty() {
@@ -144,26 +147,27 @@ pub(crate) async fn not_the_last(shard: &Shard, deadline: Instant) -> Result<(),
     ))
 }
 
-/// The other voters that are draining or stopping, or do not answer.
+/// The other voters that are not fit to lead, or do not answer.
 async fn unwilling(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
     let others = other_voters(shard, status, deadline).await;
     others
         .into_iter()
-        .filter(|(_, draining)| *draining != Some(false))
+        .filter(|(_, report)| !report.as_ref().is_some_and(fitness::is_fit))
         .map(|(node, _)| node)
         .collect()
 }
 
-/// The other voters, and whether each is draining or stopping. `None`: it does not answer.
-async fn other_voters(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<(NodeId, Option<bool>)> {
+/// The other voters, and their reports. `None`: it does not answer.
+pub(super) async fn other_voters(
+    shard: &Shard,
+    status: &GroupStatus,
+    deadline: Instant,
+) -> Vec<(NodeId, Option<ReportReply>)> {
     let voters = status
         .members
         .iter()
         .filter(|member| member.role == MemberRole::Voter && member.id != shard.node.id());
-    let asked = voters.map(|member| async {
-        let answer = report(shard, status, member.id, deadline).await;
-        (member.id, answer.map(|report| report.draining))
-    });
+    let asked = voters.map(|member| async { (member.id, report(shard, status, member.id, deadline).await) });
     join_all(asked).await
 }
 

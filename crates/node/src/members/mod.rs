@@ -14,6 +14,7 @@ pub(crate) mod applying;
 mod changes;
 pub(crate) mod comparison;
 pub(crate) mod contacts;
+pub(crate) mod fitness;
 mod founders;
 pub(crate) mod founding;
 pub(crate) mod joining;

@@ -15,7 +15,7 @@ use holdfast_wire::v1;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Members, leadership, spares};
+use super::{Members, fitness, leadership, spares};
 use crate::base::alarms::Condition;
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
@@ -73,10 +73,8 @@ pub(crate) fn is_fit_to_lead(members: &Members) -> bool {
         .last
         .lock()
         .is_none_or(|led| led.until.elapsed() >= REST);
-    let is_well =
-        node.clock_guard.trusted() && !node.disk.nearly_full() && shard.engine.stall() == Stall::None;
-    let is_serving =
-        node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state() && !shard.is_locked();
+    let is_well = fitness::obstacle(shard).is_none() && shard.engine.stall() == Stall::None;
+    let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
     has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
 }
 

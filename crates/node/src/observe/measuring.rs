@@ -9,7 +9,7 @@ use holdfast_wire::v1;
 use crate::base::alarms::Condition;
 use crate::base::lifecycle::Phase;
 use crate::calls::access;
-use crate::duties::{backups, certificates};
+use crate::duties::{backups, certificates, log_clock};
 use crate::members::{founding, rebuilding, replicas, roster, zones};
 use crate::observe::Observer;
 use crate::observe::events::{self, Events};
@@ -87,20 +87,23 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
         raise(v1::AlarmKind::DiskFull, None, message);
     }
     let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::patience_ms(&observer.node));
+    let slow_sync_ms = status
+        .sync_age_ms
+        .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max);
     if observer.shard.group.confirmed_leader().is_none() && !status.members.is_empty() && !is_new {
-        let what = observer.members.contacts.why_no_leader(&status);
+        let what = match slow_sync_ms {
+            Some(_) => "this node cannot follow a leader, because its own disk does not respond".to_owned(),
+            None => observer.members.contacts.why_no_leader(&status),
+        };
         raise(v1::AlarmKind::NoLeader, None, what);
     }
-    if !observer.node.clock_guard.trusted() {
-        let ahead = observer.node.clock_guard.offset_ms();
-        let what =
-            format!("this node's clock is {ahead} ms ahead of its peers' clocks; check time synchronisation");
+    let guard = &observer.node.clock_guard;
+    let is_judged = guard.confirmed() || !guard.trusted() || observer.shard.leadership().is_me && !is_new;
+    if let Some(fault) = observer.shard.clock_fault().filter(|_| is_judged) {
+        let what = format!("this node does not lead, because {fault}; check time synchronisation");
         raise(v1::AlarmKind::ClockSkew, None, what);
     }
-    if let Some(age_ms) = status
-        .sync_age_ms
-        .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max)
-    {
+    if let Some(age_ms) = slow_sync_ms {
         let what = format!("a disk sync has been running for {age_ms} ms");
         raise(v1::AlarmKind::DiskSlow, None, what);
     }
@@ -114,6 +117,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     if !observer.members.contacts.has_ended(status.term) {
         found.extend(lagging);
     }
+    found.extend(log_clock::condition(&observer.shard));
     found.extend(certificates::conditions(&observer.node));
     found.extend(backups::condition(&observer.backups));
     found.extend(observer.privacy.conditions());

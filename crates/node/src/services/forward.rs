@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_machine::FEATURE_LEVEL;
 use holdfast_markers::reached;
-use holdfast_types::{Caller, NodeId};
+use holdfast_types::{Caller, NodeId, Stamp};
 use holdfast_wire::internal::forward_service_server::ForwardService;
 use holdfast_wire::internal::{
     CheckIdReply, CheckIdRequest, ForwardReply, ForwardRequest, JoinReply, JoinRequest, ObserveReply,
@@ -34,7 +34,9 @@ use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
 use crate::calls::telemetry::Running;
 use crate::calls::{Calls, access};
-use crate::members::{applying, joining, messages, numbering, rebuilding, removal, replicas, roster, zones};
+use crate::members::{
+    applying, fitness, joining, messages, numbering, rebuilding, removal, replicas, roster, zones,
+};
 use crate::observe::{Observer, overview};
 use crate::shard::Shard;
 use crate::transport::Presented;
@@ -193,6 +195,8 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
     let digests = observer.shard.group.digests().into_iter();
     let usage = observer.shard.engine.usage().unwrap_or_default();
     let leader_zones = observer.node.config.automation.leader_zones.clone();
+    let log = observer.shard.group.state().stamp;
+    let steady = observer.shard.time_after(log);
     ReportReply {
         node_id: observer.node.id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -228,5 +232,13 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
         voters_wanted: observer.node.config.automation.voters,
         fit_to_lead: !leader_zones.is_empty() && zones::is_fit_to_lead(&observer.members),
         leader_zones,
+        unfit: fitness::obstacle(&observer.shard)
+            .map(|one| one.to_string())
+            .unwrap_or_default(),
+        steady_stamp: if steady.is_witnessed {
+            Stamp::in_era(log.era(), steady.time).0
+        } else {
+            0
+        },
     }
 }

@@ -8,6 +8,7 @@ mod batch;
 mod batched_calls;
 mod changes;
 mod cluster;
+mod confirm_time;
 mod consent;
 mod consumers;
 mod credentials;

@@ -236,7 +236,7 @@ impl Read for v1::ListRetentionEffectsRequest {
         let found = retaining::find(
             &rows,
             rules,
-            fresh.log_clock()?,
+            calls.shard.sure_time(&*fresh.view)?,
             list.after.as_ref(),
             PAGE_SIZE_MAX,
         );

@@ -46,9 +46,11 @@ impl FreshRows<'_> {
         if planted!("expiry-by-stale-clock") {
             return Millis(0);
         }
-        let node = &self.shard.node;
-        node.clock_guard
-            .estimate(node.clock.now())
-            .minus(EXPIRY_LATE_MS_MAX)
+        let (node, steady) = (&self.shard.node, self.shard.time());
+        let now = match steady.is_witnessed {
+            true => steady.time,
+            false => node.clock_guard.estimate(node.clock.now()),
+        };
+        now.minus(EXPIRY_LATE_MS_MAX)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
 //! `rules` find the two rows that every call needs: its realm, and who may do what. `keys`
-//! opens secrets, and `expiry` keeps expired items out of answers.
+//! opens secrets, `time` tells the time, and `expiry` keeps expired items out of answers.
 //!
 //! Nothing here changes a row; that takes a [`Writer`](crate::write::Writer).
 
@@ -17,6 +17,7 @@ mod realm_cache;
 pub(crate) mod realms;
 pub(crate) mod rows;
 pub(crate) mod rules;
+mod time;
 
 use std::any::Any;
 use std::fmt::Display;
@@ -28,7 +29,7 @@ use holdfast_machine::{State, layout};
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{Engine, EngineError, Usage, View};
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{ConsistencyToken, Family, Feature, Millis, Placement, Realm, RealmNumber, ShardId};
+use holdfast_types::{ConsistencyToken, Family, Feature, Placement, Realm, RealmNumber, ShardId};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 
 use self::keys::OpenKeys;
@@ -61,18 +62,6 @@ impl Shard {
             engine,
             realms: RealmCache::default(),
             access: AccessCache::default(),
-        }
-    }
-
-    /// The time for evaluating and stamping: this node's clock, or the log clock while this node's
-    /// clock is not trusted. Using the log clock does not advance it.
-    pub(crate) fn wall(&self) -> Millis {
-        let log_clock = self.group.state().stamp.millis();
-        let now = self.node.clock.now();
-        if self.node.clock_guard.may_stamp(now, log_clock) {
-            now
-        } else {
-            log_clock
         }
     }
 

@@ -14,7 +14,7 @@ use crate::calls::audit;
 use crate::duties::runner::Place::{EveryNode, Leader};
 use crate::duties::runner::{Duty, Place};
 use crate::duties::{
-    self, TICK, backups, certificates, due, expiry, founding, indexing, privacy, realms, retention,
+    TICK, backups, certificates, due, expiry, founding, indexing, log_clock, privacy, realms, retention,
     scrubbing, upgrades,
 };
 use crate::members::{applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones};
@@ -42,7 +42,7 @@ const DUTIES: &[Row] = &[
     ("default_realm", Leader, SOON, Lane::deferrable,
         |_, duty| founding::found_realm(&duty.writer).boxed()),
     ("log_clock", Leader, SOON, Lane::deferrable,
-        |_, duty| duties::tick(&duty.writer).boxed()),
+        |_, duty| log_clock::keep(&duty.writer).boxed()),
     ("due_changes", Leader, SWEEP, Lane::with_deadline,
         |parts, duty| due::make_due(&parts.calls, duty).boxed()),
     ("realm_purges", Leader, SWEEP, Lane::with_deadline,

@@ -1,5 +1,6 @@
 //! The evaluation of a request on the leader, and the answer that follows from it.
 
+use holdfast_backup::time_text;
 use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
@@ -9,7 +10,10 @@ use holdfast_accounts::{
 };
 use holdfast_markers::planted;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccessRules, AccountState, ItemPlace, Millis, Realm, Refusal, Rejection, Role, Stamp};
+use holdfast_types::{
+    AccessRules, AccountState, ClockDoubt, ItemPlace, Millis, Realm, Refusal, Rejection, Role, Stamp,
+    span_text,
+};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::clock::EXPIRY_LATE_MS_MAX;
@@ -48,12 +52,14 @@ pub(crate) fn evaluate_on(
     rows: &RowView,
     wall: Millis,
     log_clock: Millis,
+    doubt: ClockDoubt,
     request: &Request,
 ) -> Result<Result<Plan, NoPlan>, EngineError> {
     let context = accounts::Context {
         realm: rows.realm(),
         now: wall.max(log_clock),
         log_clock,
+        doubt,
     };
     Ok(match accounts::evaluate(rows, &context, request) {
         Ok(Evaluation::Propose(plan)) => Ok(*plan),
@@ -215,15 +221,31 @@ fn replayed(
 /// The failure for a rejected request. If the request id is expired or from the future, the failure
 /// includes the creation time in the id and this node's time. With these, the caller can find out
 /// whether the clock of its machine is wrong.
-fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
-    let problem = Problem::rejected(rejection);
-    match (rejection, request.request_id) {
-        (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) => problem
-            .fact("birth_ms", id.birth().0)
-            .fact("now_ms", shard.wall().0)
-            .into(),
-        _ => problem.into(),
-    }
+pub(super) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
+    let (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) =
+        (rejection, request.request_id)
+    else {
+        return Problem::rejected(rejection).into();
+    };
+    let now = shard.time();
+    let problem = match rejection {
+        Rejection::RequestIdExpired { oldest } if *oldest > now.time || now.lead_ms() > 0 => {
+            let ahead_ms = now.lead_ms().max(oldest.0.saturating_sub(now.time.0));
+            let why = format!(
+                "request ids from before {} are refused, because the cluster's time is or was {} ahead of its \
+                 machines' clocks; the alarm CLOCK_LEAPT says what to do",
+                time_text(*oldest),
+                span_text(ahead_ms)
+            );
+            let problem = Problem::new(Reason::RequestIdExpired, why).fact("oldest_birth_ms", oldest.0);
+            problem.fact("cluster_ahead_ms", ahead_ms).of_request_id()
+        }
+        _ => Problem::rejected(rejection),
+    };
+    problem
+        .fact("birth_ms", id.birth().0)
+        .fact("now_ms", now.time.0)
+        .into()
 }
 
 /// The failure of a request that was evaluated too often.

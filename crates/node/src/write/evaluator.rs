@@ -17,7 +17,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
-use holdfast_types::{Erasure, Family, Millis, Payer, Realm, RealmNumber, Usage};
+use holdfast_types::{ClockDoubt, Erasure, Family, Millis, Payer, Realm, RealmNumber, Usage};
 use holdfast_wire::status::Reason;
 
 use super::evaluation::{self, NoPlan};
@@ -38,6 +38,9 @@ pub(super) struct Evaluator {
     shard: Arc<Shard>,
     pub(super) term: u64,
     pub(super) wall: Millis,
+    doubt: ClockDoubt,
+    /// Only entries of their own change this, and they make the sequencer's entries fail.
+    recorded_doubt_ms: u64,
     applied: Arc<dyn View>,
     /// The applied rows, under those that are proposed.
     pub(super) view: Arc<ProposedView>,
@@ -74,6 +77,7 @@ struct Moment {
     feature_level: u32,
     now: Millis,
     log_clock: Millis,
+    unconfirmed_ms: u64,
 }
 
 impl Moment {
@@ -87,6 +91,7 @@ impl Moment {
         };
         is_same_realm
             && is_in_time
+            && later.unconfirmed_ms <= self.unconfirmed_ms + AGE_MS_MAX
             && (self.term, self.feature_level) == (later.term, later.feature_level)
             && (self.now..=self.now.plus(AGE_MS_MAX)).contains(&later.now)
     }
@@ -132,6 +137,8 @@ impl Evaluator {
             shard: shard.clone(),
             term,
             wall: Millis(0),
+            doubt: ClockDoubt::default(),
+            recorded_doubt_ms: shard.unconfirmed_ms(&*applied)?,
             has_moved_clock: false,
             state: tip.map_or_else(|| shard.state_in(&*applied), Ok)?,
             view: Arc::new(ProposedView::new(applied.clone(), in_progress)),
@@ -143,7 +150,7 @@ impl Evaluator {
 
     /// Makes the present the time of the next evaluations.
     pub(super) fn read_clock(&mut self) {
-        self.wall = self.shard.wall();
+        (self.wall, self.doubt) = self.shard.doubt(self.state.stamp, self.recorded_doubt_ms);
         let stamp = evaluation::current_stamp(self.state.stamp, self.wall);
         self.has_moved_clock |= stamp != self.state.stamp;
         self.state.stamp = stamp;
@@ -192,6 +199,7 @@ impl Evaluator {
             feature_level: self.state.feature_level,
             now: self.wall.max(log_clock),
             log_clock,
+            unconfirmed_ms: self.doubt.unconfirmed_ms,
         }
     }
 
@@ -205,7 +213,10 @@ impl Evaluator {
             {
                 realms::require_in_use(&realm.value)?;
             }
-            let rows = self.shard.rows(rows, realm.clone()).for_a_plan(&self.state);
+            let rows = self
+                .shard
+                .rows(rows, realm.clone())
+                .for_a_plan(&self.state, self.doubt.unconfirmed_ms);
             let rows = rows.sharing(inhabited.unwrap_or_default());
             let decided = self.decide(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
@@ -225,10 +236,11 @@ impl Evaluator {
         rows: &RowView,
         realm: Arc<Versioned<Realm>>,
     ) -> Result<Result<Change, NoPlan>, EngineError> {
-        let mut plan = match evaluation::evaluate_on(rows, self.wall, self.state.stamp.millis(), request)? {
-            Ok(plan) => plan,
-            Err(no_plan) => return Ok(Err(no_plan)),
-        };
+        let mut plan =
+            match evaluation::evaluate_on(rows, self.wall, self.state.stamp.millis(), self.doubt, request)? {
+                Ok(plan) => plan,
+                Err(no_plan) => return Ok(Err(no_plan)),
+            };
         let encode = if IS_CHECKED { encode_plan } else { encode_changes };
         // The sequencer adds to these rows. It finds them in memory, because they are read here.
         for payer in plan.growth.keys() {

@@ -238,7 +238,8 @@ pub(crate) fn not_final() -> Failure {
     )
 }
 
-async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
+/// Raises the level without asking whether all members support it.
+pub(crate) async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
     let term = proposal::leading(shard)?;
     let body = Body::RaiseFeatureLevel { level };
     match proposal_outcome(proposal::propose_entry(shard, body, term, deadline).await)? {

@@ -7,7 +7,7 @@ use holdfast_machine::{Body, Command, Mutation, Reply};
 use holdfast_markers::reached;
 use holdfast_storage::command;
 use holdfast_storage::reading::{Likely, Reading};
-use holdfast_types::Rejection;
+use holdfast_types::{Rejection, Stamp};
 use holdfast_wire::status::{Problem, Reason};
 use tokio::sync::oneshot;
 
@@ -23,20 +23,25 @@ pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The term in which this node may evaluate and propose.
 pub(crate) fn leading(shard: &Shard) -> Result<u64, Failure> {
+    let term = leading_at_any_time(shard)?;
+    if shard.time().is_after_outage() {
+        let why = "the leader is about to move the cluster's time past an outage";
+        return Err(Failure::new(Reason::ClockSkew, why));
+    }
+    Ok(term)
+}
+
+/// Like [`leading`], for the entries that put the log clock right.
+pub(crate) fn leading_at_any_time(shard: &Shard) -> Result<u64, Failure> {
     let leadership = shard.leadership();
     if !leadership.is_me || !leadership.ready {
         return Err(shard.not_leader());
     }
-    let log_clock = shard.group.state().stamp.millis();
-    if !shard
-        .node
-        .clock_guard
-        .may_stamp(shard.node.clock.now(), log_clock)
-    {
+    if let Some(fault) = shard.clock_fault() {
         reached!("clock.refused-to-stamp");
         return Err(Failure::new(
             Reason::ClockSkew,
-            "the leader's clock differs too much from its peers' clocks, or has not been compared with them yet",
+            format!("the leader takes no writes, because {fault}"),
         ));
     }
     Ok(leadership.term)
@@ -72,9 +77,23 @@ pub(crate) async fn propose_entry(
     term: u64,
     deadline: Deadline,
 ) -> Result<Committed, ProposeError> {
+    let log = shard.group.state().stamp;
+    let time = Stamp::in_era(log.era(), shard.time_after(log).time);
+    propose_at(shard, body, time, term, deadline).await
+}
+
+/// Like [`propose_entry`], with the time and the era of this stamp.
+pub(crate) async fn propose_at(
+    shard: &Shard,
+    body: Body,
+    time: Stamp,
+    term: u64,
+    deadline: Deadline,
+) -> Result<Committed, ProposeError> {
     let command = Command {
         epoch: shard.group.state().epoch,
-        wall: shard.wall(),
+        wall: time.millis(),
+        era: time.era(),
         body,
     };
     let encoded = EncodedCommand(command::encode(&command));
@@ -82,7 +101,7 @@ pub(crate) async fn propose_entry(
 }
 
 /// The definite outcome of a proposal.
-pub(super) enum ProposalOutcome {
+pub(crate) enum ProposalOutcome {
     /// The proposal took effect at this index.
     Applied {
         /// The log index.
@@ -94,7 +113,7 @@ pub(super) enum ProposalOutcome {
 }
 
 /// The definite outcome of a proposal, or the failure for the caller.
-pub(super) fn proposal_outcome(result: Result<Committed, ProposeError>) -> Result<ProposalOutcome, Failure> {
+pub(crate) fn proposal_outcome(result: Result<Committed, ProposeError>) -> Result<ProposalOutcome, Failure> {
     match result {
         Ok(Committed {
             index,

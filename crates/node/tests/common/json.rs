@@ -2,6 +2,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use holdfast_api::methods::ALL;
+use holdfast_backup::time_text;
+use holdfast_types::Clock;
 use holdfast_wire::json::Method;
 use holdfast_wire::status::ErrorView;
 use serde_json::{Value, json};
@@ -122,6 +124,12 @@ impl Api {
         let request = json!({ "parent": realm, "accountId": id, "account": { "identifiers": [email] } });
         self.ok("CreateAccount", request).await;
         format!("{realm}/accounts/{id}")
+    }
+
+    /// Says that this clock is right, as an operator does after a long outage.
+    pub(crate) async fn confirm_time(&self, clock: &dyn Clock) -> Value {
+        self.ok("ConfirmTime", json!({ "time": time_text(clock.now()) }))
+            .await
     }
 
     /// The accounts, items and bytes of a realm.

@@ -36,13 +36,14 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use uuid::{NoContext, Timestamp, Uuid};
 
-use self::time::TestClock;
+use self::time::{TestClock, WrongClock};
 
 /// A cluster in this process.
 pub(crate) struct Cluster {
     pub(crate) configs: BTreeMap<u64, Config>,
     pub(crate) disks: BTreeMap<u64, FaultyDisk>,
     pub(crate) nodes: BTreeMap<u64, NodeHandle>,
+    pub(crate) clocks: BTreeMap<u64, Arc<WrongClock>>,
 }
 
 impl Cluster {
@@ -88,6 +89,7 @@ impl Cluster {
             configs,
             disks,
             nodes: BTreeMap::new(),
+            clocks: BTreeMap::new(),
         }
     }
 
@@ -111,7 +113,8 @@ impl Cluster {
 
     pub(crate) async fn try_start(&mut self, id: u64) -> Result<(), StartError> {
         let engine = Arc::new(self.disks[&id].open().unwrap());
-        let node = start(self.configs[&id].clone(), engine, Arc::new(TestClock)).await?;
+        let clock = self.clocks.entry(id).or_default().clone();
+        let node = start(self.configs[&id].clone(), engine, clock).await?;
         self.nodes.insert(id, node);
         Ok(())
     }
@@ -152,6 +155,15 @@ impl Cluster {
                 .then_some(leadership.leader)
                 .flatten()
         })
+    }
+
+    /// The text of a node's alarm of this kind.
+    pub(crate) async fn alarm(&self, id: u64, kind: v1::AlarmKind) -> Option<String> {
+        let status = self.cluster(id).get_status(v1::GetStatusRequest::default()).await;
+        let mut alarms = status.unwrap().into_inner().node.unwrap().alarms.into_iter();
+        alarms
+            .find(|alarm| alarm.kind() == kind)
+            .map(|alarm| alarm.message)
     }
 
     pub(crate) fn follower(&self) -> u64 {

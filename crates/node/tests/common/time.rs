@@ -9,6 +9,7 @@
 //! A test of a race needs several threads, and so also has real time.
 
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use holdfast_node::SystemClock;
@@ -30,6 +31,27 @@ impl Clock for TestClock {
         let millis = |span: Duration| span.as_millis() as u64;
         wall.plus(millis(now.saturating_duration_since(then)))
             .minus(millis(then.saturating_duration_since(now)))
+    }
+}
+
+/// The time of the test, with an error that the test sets.
+#[derive(Debug, Default)]
+pub(crate) struct WrongClock(AtomicI64);
+
+impl WrongClock {
+    pub(crate) fn set_error_ms(&self, ms: i64) {
+        self.0.store(ms, Ordering::Relaxed);
+    }
+}
+
+impl Clock for WrongClock {
+    fn now(&self) -> Millis {
+        Millis(
+            TestClock
+                .now()
+                .0
+                .saturating_add_signed(self.0.load(Ordering::Relaxed)),
+        )
     }
 }
 

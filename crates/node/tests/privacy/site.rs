@@ -71,6 +71,9 @@ impl Site {
         );
         self.cluster.nodes.insert(1, node.await.unwrap());
         self.cluster.wait_ready().await;
+        if self.hours > 0 {
+            self.api().confirm_time(&Ahead(self.hours)).await;
+        }
     }
 
     pub(super) async fn restart_after(&mut self, hours: u64) {

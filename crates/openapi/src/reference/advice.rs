@@ -82,6 +82,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
 pub(super) const ALARMS: &[(&str, &str)] = &[
     ("DISK_FULL", "[Free some space](../operating.md#the-disk-runs-full), or enlarge the disk."),
     ("NO_LEADER", "[Start the missing nodes](../operating.md#the-quorum-is-lost). The alarm names the addresses that do not answer."),
+    ("CLOCK_LEAPT", "Check the time on the nodes. Correct their clocks, or run `holdfast cluster confirm-time` if they are right. See [The clocks were wrong](../operating.md#the-clocks-were-wrong)."),
     ("CLOCK_SKEW", "Check the machine's time synchronisation. The node does not lead until its clock is right."),
     ("MEMBER_LAGS", "Check the member's process, disk and [link](../regions.md#slow-links). If it will not come back, [replace it](../operating.md#replace-a-lost-machine)."),
     ("DISK_SLOW", "Check the disk, and what else uses it."),

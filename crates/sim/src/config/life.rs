@@ -61,6 +61,15 @@ pub enum Chapter {
         /// Whether the leader keeps running. Otherwise all nodes lose power.
         leader_stays: bool,
     },
+    /// The clocks of all nodes are wrong together, and are then corrected.
+    WrongClocks {
+        /// How far they are ahead, in milliseconds. Negative: behind.
+        by_ms: i64,
+        /// How long that lasts, in milliseconds.
+        for_ms: u64,
+        /// Whether all nodes are off when it begins, so that none sees the leap.
+        restarts: bool,
+    },
     /// A read replica must get 3 MB over a slow link.
     SlowLink {
         /// The link's bandwidth.

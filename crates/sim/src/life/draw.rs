@@ -37,6 +37,18 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
     {
         chapters.push(Chapter::Repair { fault, for_ms });
     }
+    if dice.percent(60) {
+        let size_ms = [600_000, 18_000_000, 3_456_000_000][dice.below(3) as usize];
+        chapters.push(Chapter::WrongClocks {
+            by_ms: if dice.percent(70) { size_ms } else { -size_ms },
+            for_ms: if dice.percent(80) {
+                dice.between(3_000, 10_000)
+            } else {
+                40_000
+            },
+            restarts: dice.percent(50),
+        });
+    }
     dice.shuffle(&mut chapters[2..]);
     run.network.kbit_per_s = NonZeroU64::new(dice.between(100, 1_000) * 1_000);
     // The limits for catching up do not allow for many lost messages.
@@ -49,6 +61,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
             ..RealmRules::default()
         },
         upgrade_final_after_s: None,
+        upgrades_from_last: false,
         root_key: true,
         regions: Some(Regions {
             leader_zones: Vec::new(),

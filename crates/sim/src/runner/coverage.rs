@@ -14,6 +14,11 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
         "crates/consensus/src/reads/barrier.rs: an_index_that_is_never_committed_is_not_waited_for",
     ),
     (
+        "clock.leap-confirmed",
+        "all nodes must be off for more than a minute, and no outage is that long",
+        "crates/node/tests/clocks.rs: an_outage_of_hours_confirms_itself",
+    ),
+    (
         "write.request-expired-at-apply",
         "the log clock would have to pass a tenth of a request window between evaluation and apply; the shortest window is \
          a minute, and no trusted clock jumps by seconds",

@@ -31,12 +31,15 @@ pub(super) struct Creations {
 
 impl Creations {
     /// `state` may be slightly older than the rows.
-    pub(super) fn at(state: &State, realm: &Realm) -> Self {
+    pub(super) fn at(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
         let window_ms = realm.config.request_window_ms;
         Creations {
             may_write: state.has(Feature::Sequencer),
             floor: state.request_floor,
-            oldest: state.stamp.millis().minus(window_ms + window_ms / 10),
+            oldest: state
+                .stamp
+                .millis()
+                .minus(unconfirmed_ms + window_ms + window_ms / 10),
             read: Mutex::default(),
         }
     }

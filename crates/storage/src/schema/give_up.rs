@@ -137,7 +137,7 @@ impl Step<'_> {
     fn rows(&self, number: RealmNumber) -> Result<Option<RowView>, EngineError> {
         let stays = |realm: &Versioned<Realm>| realm.value.deletion.is_none_or(|one| !one.purged);
         let realm = realm::read(&**self.view, number)?.filter(stays);
-        Ok(realm.map(|realm| RowView::new(self.view.clone(), Arc::new(realm)).for_a_plan(self.state)))
+        Ok(realm.map(|realm| RowView::new(self.view.clone(), Arc::new(realm)).for_a_plan(self.state, 0)))
     }
 
     /// Lets the account rules give up the row with this key.
@@ -165,6 +165,7 @@ impl Step<'_> {
             realm: rows.realm(),
             now: log_clock,
             log_clock,
+            doubt: Default::default(),
         };
         let plan = match accounts::evaluate(&rows, &context, &request) {
             Ok(Evaluation::Propose(plan)) if !matches!(plan.outcome, Outcome::Refused { .. }) => plan,

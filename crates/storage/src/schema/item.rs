@@ -57,6 +57,7 @@ pub fn encode(item: &Item) -> Bytes {
         is_json: matches!(item.value, ItemValue::Json(_)),
         update_time_ms: item.update_time.0,
         expire_time_ms: item.expire_time.map(|time| time.0),
+        counted_from_stamp: item.counted_from.map(|stamp| stamp.0),
         origin: item.origin.as_ref().map(ToString::to_string).unwrap_or_default(),
         payer: item.payer.clone().unwrap_or_default(),
         is_claimed: item.is_claimed,
@@ -77,6 +78,7 @@ pub fn decode(record: Bytes) -> Result<Item, Damaged> {
         revision: item.revision,
         update_time: Millis(item.update_time_ms),
         expire_time: item.expire_time_ms.map(Millis),
+        counted_from: item.counted_from_stamp.map(Stamp),
         origin: Some(item.origin)
             .filter(|id| !id.is_empty())
             .map(account_id)
@@ -189,6 +191,7 @@ mod tests {
         assert_eq!(hex(&inventory_key(&realm, &ann)), format!("{account}2f63"));
         assert_eq!(decode_key(&key(&realm, &named)), Ok(named));
         let item = Item {
+            counted_from: None,
             value: ItemValue::Json("1".into()),
             revision: 2,
             update_time: Millis(3),

@@ -25,6 +25,7 @@ pub mod audit;
 pub mod backup;
 pub mod change;
 pub mod claim;
+pub mod clock;
 mod collection;
 mod consent;
 pub mod consumer;

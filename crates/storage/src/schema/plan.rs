@@ -166,7 +166,7 @@ mod tests {
     fn view_in(engine: &FaultyEngine, state: &State) -> RowView {
         let view: Arc<dyn engine::View> = Arc::from(engine.view());
         let realm = realm::read(&*view, RealmNumber(1)).unwrap().unwrap();
-        RowView::new(view, Arc::new(realm)).for_a_plan(state)
+        RowView::new(view, Arc::new(realm)).for_a_plan(state, 0)
     }
 
     /// An engine with one realm.
@@ -185,6 +185,7 @@ mod tests {
 
     fn run(engine: &FaultyEngine, state: &mut State, mutation: Mutation) -> Reply {
         let command = Command {
+            era: 0,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body: Body::Mutate(mutation),

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::account::Header;
 use super::creation::Creations;
-use super::{account, claim, decode, inhabited, key, row};
+use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
 
 /// One realm's rows in a snapshot. A request is evaluated on this view, and then its plan is
@@ -60,14 +60,15 @@ impl RowView {
         RowView { keyring, ..self }
     }
 
-    /// Makes this the view of a plan. `state` decides where the records of requests are.
+    /// Makes this the view of a plan. `state` decides where the records of requests are. They last
+    /// `unconfirmed_ms` longer than its clock says.
     ///
     /// The view keeps the keys of the rows that are read. A plan guards and writes most of them,
     /// and computing a key takes hashing.
-    pub fn for_a_plan(self, state: &State) -> Self {
+    pub fn for_a_plan(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
             keys: Some(Mutex::default()),
-            creations: Some(Creations::at(state, self.realm())),
+            creations: Some(Creations::at(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
             ..self
         }
@@ -116,7 +117,11 @@ impl RowView {
                 decode(name, record)
             })
         };
-        value.map(open).transpose()
+        let mut row = value.map(open).transpose()?;
+        if let Some(row) = &mut row {
+            clock::correct(&*self.view, row)?;
+        }
+        Ok(row)
     }
 
     /// Reads a claim under the newest claim key that has it.

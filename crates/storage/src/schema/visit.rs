@@ -87,9 +87,10 @@ pub fn step(
     let key_id = keys.value.current().map_or(0, u32::from);
     let family = FAMILIES.get(visit.value.family as usize).copied();
     let is_resealing = key_id != 0 && !keys.value.resealed;
+    let corrections = super::clock::corrections(view)?;
     let has_rested = visit
         .stamp
-        .is_some_and(|stamp| stamp.millis().plus(PAUSE_MS) <= log_clock);
+        .is_some_and(|stamp| corrections.time_of(stamp).plus(PAUSE_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
     let adds_requests = Feature::RequestsInLedger.is_in(feature_level) && !visit.value.has_requests;

@@ -39,8 +39,8 @@ impl RowKind {
             LogEntry | Staged | Restoring => (Fate::Rewritten, false),
             Due | Erasure | Erased | Realm | Inhabited | Import | Sweep | Usage | Consumer | Retaining
             | LastErasure | Stages | Keys | Visit | LastRealm | PasskeySweep | Member | Backup | Founding
-            | Access | State | Applied | Membership | Vote | Purged | Installing | HeldLog | Dispute
-            | Identity | PeerDirectory | Founder | Cleaned => (Fate::Kept, false),
+            | Clock | Access | State | Applied | Membership | Vote | Purged | Installing | HeldLog
+            | Dispute | Identity | PeerDirectory | Founder | Cleaned => (Fate::Kept, false),
         }
     }
 }

@@ -158,6 +158,15 @@ pub fn finalize_upgrade(message: v1::FinalizeUpgradeRequest) -> Result<Actor, Re
     check.finish(Some(actor))
 }
 
+/// Reads a ConfirmTime request: the time that the caller knows, and the actor.
+pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), Rejection> {
+    let mut check = Check::new();
+    let actor = check.actor(message.context);
+    let time = check.required("time", message.time);
+    let time = time.and_then(|time| time::millis(&mut check, "time", time));
+    check.finish(time.map(|time| (time, actor)))
+}
+
 /// What need not answer before a cluster is founded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Excused {

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal};
+use holdfast_types::{Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Stamp};
 
 use crate::draft::{Draft, Stop};
 use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
@@ -34,7 +34,10 @@ pub(super) fn act<V: View>(
     progress: &mut Progress,
 ) -> Result<(), Stop<V::Error>> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
-    if needs_claim(draft, step) && draft.item(key)?.is_none() && draft.key_owner(&key.place)?.is_some() {
+    if needs_claim(draft, step)
+        && draft.item_or_hidden(key)?.is_none()
+        && draft.key_owner(&key.place)?.is_some()
+    {
         reached!("items.key-unavailable");
         return Err(refused(ItemObstacle::KeyUnavailable).into());
     }
@@ -45,23 +48,25 @@ pub(super) fn act<V: View>(
             expiry,
             restored,
         } => {
-            done.expire_time = match expiry {
-                Expiry::Default if restored.is_some() => None,
-                _ => expire_time(draft, &key.place, *expiry),
+            let end = match expiry {
+                Expiry::Default if restored.is_some() => End::default(),
+                _ => End::of(draft, &key.place, *expiry),
             };
-            put(draft, key, value.clone(), done.expire_time, *restored)?;
+            done.expire_time = end.time;
+            put(draft, key, value.clone(), end, *restored)?;
         }
         ItemAction::Update { value, expiry } => {
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
-            done.expire_time = match expiry {
-                Expiry::Default => old.expire_time,
-                _ => expire_time(draft, &key.place, *expiry),
+            let end = match expiry {
+                Expiry::Default => End::kept(&old),
+                _ => End::of(draft, &key.place, *expiry),
             };
+            done.expire_time = end.time;
             if let Some(value) = value {
-                put(draft, key, value.clone(), done.expire_time, None)?;
+                put(draft, key, value.clone(), end, None)?;
             } else {
                 progress.rewritten_bytes += old.value.as_bytes().len() as u64;
-                touch(draft, key, old, done.expire_time)?;
+                touch(draft, key, old, end)?;
             }
         }
         ItemAction::Add {
@@ -74,13 +79,12 @@ pub(super) fn act<V: View>(
             if step.path != StepPath::Alone {
                 done.counters.push(done.number);
             }
-            done.expire_time =
-                old.map_or_else(|| expire_time(draft, &key.place, *expiry), |old| old.expire_time);
-            let value = ItemValue::Json(done.number.to_string());
-            put(draft, key, value, done.expire_time, None)?;
+            let end = old.map_or_else(|| End::of(draft, &key.place, *expiry), |old| End::kept(&old));
+            done.expire_time = end.time;
+            put(draft, key, ItemValue::Json(done.number.to_string()), end, None)?;
         }
         ItemAction::Delete => {
-            if draft.item(key)?.is_some() {
+            if draft.item_or_hidden(key)?.is_some() {
                 draft.set_item(key, None)?;
                 draft.announce(key, true);
             }
@@ -134,36 +138,53 @@ fn touch<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
     mut item: Item,
-    expire_time: Option<Millis>,
+    end: End,
 ) -> Result<(), Stop<V::Error>> {
-    (item.update_time, item.expire_time) = (draft.ctx.now, expire_time);
+    (item.update_time, item.expire_time, item.counted_from) = (draft.ctx.now, end.time, end.counted_from);
     draft.replace_item(key, Some(item))?;
     draft.announce(key, false);
     Ok(())
 }
 
-fn expire_time<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Option<Millis> {
-    let ttl_ms = match expiry {
-        Expiry::At(time) => return Some(time),
-        Expiry::After(ms) => ms,
-        Expiry::Default => {
-            draft
-                .ctx
-                .realm
-                .config
-                .collections
-                .get(&place.collection)?
-                .default_ttl_ms?
+/// The end of an item's lifetime.
+#[derive(Clone, Copy, Default)]
+struct End {
+    time: Option<Millis>,
+    counted_from: Option<Stamp>,
+}
+
+impl End {
+    fn of<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, expiry: Expiry) -> Self {
+        let rules = draft.ctx.realm.config.collections.get(&place.collection);
+        let ttl_ms = match expiry {
+            Expiry::At(time) => {
+                return End {
+                    time: Some(time),
+                    counted_from: None,
+                };
+            }
+            Expiry::After(ms) => Some(ms),
+            Expiry::Default => rules.and_then(|rules| rules.default_ttl_ms),
+        };
+        End {
+            time: ttl_ms.map(|ms| draft.ctx.now.plus(ms)),
+            counted_from: ttl_ms.and(draft.ctx.doubted_stamp()),
         }
-    };
-    Some(draft.ctx.now.plus(ttl_ms))
+    }
+
+    fn kept(item: &Item) -> Self {
+        End {
+            time: item.expire_time,
+            counted_from: item.counted_from,
+        }
+    }
 }
 
 fn put<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
     value: ItemValue,
-    expire_time: Option<Millis>,
+    end: End,
     restored: Option<Millis>,
 ) -> Result<(), Stop<V::Error>> {
     let caller = draft.request.caller.as_str();
@@ -172,7 +193,8 @@ fn put<V: View>(
         value,
         revision: 0,
         update_time: restored.unwrap_or(draft.ctx.now),
-        expire_time,
+        expire_time: end.time,
+        counted_from: end.counted_from,
         origin: draft.item(key)?.and_then(|old| old.origin),
         payer: has_limit.then(|| caller.to_owned()),
         is_claimed: is_unique(draft, &key.place),
@@ -194,6 +216,7 @@ fn take<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey, item: Item) -> Result<
     let birth = draft.request.request_id.map_or(draft.ctx.now, |id| id.birth());
     let copy = Item {
         expire_time: Some(birth.plus(window_ms + window_ms / 10)),
+        counted_from: None,
         origin: None,
         ..item.clone()
     };
@@ -215,6 +238,8 @@ pub(super) fn check_limits<V: View>(
         return Ok(());
     };
     let (before, after) = draft.item_counts(&key.account, name);
+    // Expired items wait for a confirmation of the time, but new sessions must not.
+    let room = 1 + u64::from(draft.ctx.doubt.unconfirmed_ms > 0 && rules.default_ttl_ms.is_some());
     if let ItemAction::Put {
         value,
         restored: Some(_),
@@ -237,7 +262,7 @@ pub(super) fn check_limits<V: View>(
             });
         }
     } else if matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
-        && after > before.max(rules.items_max)
+        && after > before.max(rules.items_max.saturating_mul(room))
     {
         return Err(Refusal::LimitExceeded {
             what: "items".into(),

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use holdfast_backup::{BackupError, Key, Keys, Manifest, Patience, Place, Step, Trouble};
+use holdfast_backup::{BackupError, Key, Keys, LogArchive, Manifest, Patience, Place, Step, Trouble};
 use holdfast_consensus::{Moment, NewCluster, ReplayError, Replayed, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
@@ -97,20 +97,37 @@ impl Selected {
         })
     }
 
+    /// The backup to begin with, and the moment to reach.
+    async fn choose(
+        &self,
+        place: &Place,
+        moment: Option<Moment>,
+        cluster: Option<String>,
+    ) -> Result<(Manifest, Option<Moment>), Failure> {
+        if let Some(name) = &self.name {
+            return Ok((place.manifest(name).await.map_err(failed)?, moment));
+        }
+        let until = moment.unwrap_or(Moment::Newest);
+        let cluster = cluster.or(self.cluster.map(|cluster| cluster.to_string()));
+        let newest = place.newest(until, cluster.as_deref()).await;
+        Ok((newest.map_err(failed)?, Some(until)))
+    }
+
     /// Finds the backup.
     async fn find(&self) -> Result<Found, Failure> {
         let place = Place::open(&self.place).map_err(failed)?;
         let place = place.with_patience(patience());
-        let moment = self.until.moment();
-        let (manifest, until) = match &self.name {
-            Some(name) => (place.manifest(name).await.map_err(failed)?, moment),
-            None => {
-                let until = moment.unwrap_or(Moment::Newest);
-                let cluster = self.cluster.map(|cluster| cluster.to_string());
-                let newest = place.newest(until, cluster.as_deref()).await;
-                (newest.map_err(failed)?, Some(until))
+        let (mut manifest, mut until) = self.choose(&place, self.until.moment(), None).await?;
+        // If the cluster's clock was once set back, its log does not show true times.
+        if let Some(Moment::Time(time)) = until {
+            let archive = LogArchive::new(&place, &manifest.cluster_id);
+            let moment = archive.moment_at(time, &self.keys()?).await.map_err(failed)?;
+            if Some(moment) != until {
+                (manifest, until) = self
+                    .choose(&place, Some(moment), Some(manifest.cluster_id))
+                    .await?;
             }
-        };
+        }
         if until.is_some_and(|until| !manifest.is_until(until)) {
             let name = &manifest.name;
             let why = format!("the backup {name} is of a later moment, so it cannot be the beginning");

@@ -2,6 +2,7 @@
 
 mod add_learner;
 mod check;
+mod confirm_time;
 mod drain;
 mod forget;
 mod init;
@@ -37,6 +38,7 @@ pub(crate) enum Cluster {
     Transfer(transfer::Transfer),
     Drain(drain::Drain),
     Upgrade(upgrade::Upgrade),
+    ConfirmTime(confirm_time::ConfirmTime),
     Snapshot(snapshot::Snapshot),
     Forget(forget::Forget),
     LogLevel(log_level::LogLevel),
@@ -56,6 +58,7 @@ pub(crate) async fn run(command: &Cluster, global: &Global) -> Result<(), Failur
         Cluster::Transfer(transfer) => transfer::run(transfer, global).await,
         Cluster::Drain(drain) => drain::run(drain, global).await,
         Cluster::Upgrade(upgrade) => upgrade::run(upgrade, global).await,
+        Cluster::ConfirmTime(confirm) => confirm_time::run(confirm, global).await,
         Cluster::Snapshot(snapshot) => snapshot::run(snapshot, global).await,
         Cluster::Forget(forget) => forget::run(forget, global).await,
         Cluster::LogLevel(change) => log_level::run(change, global).await,

@@ -179,6 +179,7 @@ impl Rules {
             realm: &self.realm,
             now,
             log_clock: now,
+            doubt: Default::default(),
         };
         match evaluate(seen, &context, request) {
             Ok(Evaluation::Propose(plan)) => match &plan.outcome {

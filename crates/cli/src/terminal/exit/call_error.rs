@@ -80,6 +80,10 @@ const JUST_DRAWN_MS: u64 = 120_000;
 /// What to do if the cluster considers a newly generated request id too old or too new. The id
 /// contains the time of this machine's clock.
 fn clock_error(error: &ClientError) -> Option<String> {
+    // The cluster has found its own clock at fault.
+    if error.metadata.contains_key("cluster_ahead_ms") {
+        return None;
+    }
     let birth_ms = RequestId::parse(error.request_id.as_deref()?).ok()?.birth().0;
     let now = jiff::Timestamp::now();
     if u64::try_from(now.as_millisecond()).ok()?.abs_diff(birth_ms) > JUST_DRAWN_MS {

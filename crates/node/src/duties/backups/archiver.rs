@@ -207,7 +207,12 @@ impl Archiver<'_> {
                 break;
             };
             self.check(&part, next)?;
-            let has_more = part.bytes() >= FILE_BYTES;
+            // A restore finds an entry that sets the clock by its file, which has no other.
+            let clock_setting = part.clock_setting();
+            if let Some(index) = clock_setting {
+                part.end_at(index.saturating_sub(1).max(part.first()));
+            }
+            let has_more = part.bytes() >= FILE_BYTES || clock_setting.is_some();
             let digest = self.backups.archive.last_digest(part.first(), part.last().index);
             match digest {
                 // The file ends at the last entry whose digest is known. A restore compares the

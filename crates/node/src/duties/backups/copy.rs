@@ -94,7 +94,7 @@ impl<'c> Copier<'c> {
         let view = self.backups.shard.engine.kept_views().open(VIEW).await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
-            for name in schedule.newest().await?.1 {
+            for name in schedule.newest(self.now()).await?.1 {
                 let progress = self.place.briefly().progress(&name, key).await?;
                 let Some(progress) = progress.filter(|progress| progress.is_of(&source)) else {
                     continue;
@@ -113,9 +113,14 @@ impl<'c> Copier<'c> {
         Ok(None)
     }
 
-    /// Names and manifests have whole seconds.
+    /// Names and manifests have whole seconds. They order the backups, so their time must not be
+    /// one that may be set back.
     fn now(&self) -> Millis {
-        Millis(self.backups.node.clock.now().0 / 1_000 * 1_000)
+        let shard = &self.backups.shard;
+        // A row that cannot be read has stopped the node.
+        let recorded_ms = shard.unconfirmed_ms(&*shard.group.view()).unwrap_or_default();
+        let (now, doubt) = shard.doubt(shard.group.state().stamp, recorded_ms);
+        Millis(now.minus(doubt.unconfirmed_ms).0 / 1_000 * 1_000)
     }
 
     fn export(&self, view: Arc<dyn View>, is_kept: bool) -> Result<(StateExport, Source), Problem> {

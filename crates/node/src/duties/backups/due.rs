@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_backup::{BackupError, Continuation, Encryption, Examined, Key, LogArchive, Manifest, Place};
+use holdfast_backup::{
+    BackupError, Continuation, Encryption, Examined, Key, LogArchive, Manifest, Place, scheduled_name,
+};
 use holdfast_types::Millis;
 use tokio::time::Instant;
 
@@ -15,6 +17,8 @@ use tokio::time::Instant;
 const READS: usize = 16;
 /// How far the log is examined is stored after this many files.
 const EXAMINED_FILES: usize = if cfg!(any(test, madsim)) { 2 } else { 1_000 };
+/// A backup that is further in the future than this was made while the clocks were wrong.
+const AHEAD_MS_MAX: u64 = 300_000;
 /// Pause between two lists of the whole archive.
 const LIST_ALL: Duration = Duration::from_secs(86_400);
 
@@ -83,10 +87,12 @@ impl<'p> Schedule<'p> {
     }
 
     /// The newest complete backup of the cluster, and the names of the incomplete ones after it,
-    /// the newest first.
-    pub(super) async fn newest(&self) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
+    /// the newest first. One with a name from a wrong future would hide all others until then.
+    pub(super) async fn newest(&self, now: Millis) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
         let mut unfinished = Vec::new();
-        for name in self.place.scheduled().await?.into_iter().rev() {
+        let latest = scheduled_name(now.plus(AHEAD_MS_MAX));
+        let names = self.place.scheduled().await?.into_iter().rev();
+        for name in names.skip_while(|name| *name > latest) {
             match self.place.manifest(&name).await {
                 Ok(manifest) if manifest.cluster_id == self.cluster => {
                     return Ok((Some(manifest), unfinished));
@@ -105,7 +111,7 @@ impl<'p> Schedule<'p> {
     pub(super) async fn next(&mut self, key: Option<&Key>, now: Millis) -> Result<Next, BackupError> {
         // If this look fails, the writer may not reach the place either. So the watch begins anew.
         let watched = self.watched.take();
-        let (newest, unfinished) = self.newest().await?;
+        let (newest, unfinished) = self.newest(now).await?;
         let next = match newest {
             Some(newest) => self.after(newest, key, now).await?,
             None => Next::Due(Why::Time),
@@ -159,7 +165,8 @@ impl<'p> Schedule<'p> {
     /// What follows the newest complete backup.
     async fn after(&mut self, newest: Manifest, key: Option<&Key>, now: Millis) -> Result<Next, BackupError> {
         let shard = newest.shard()?;
-        if shard.time().is_none_or(|time| time.plus(self.interval_ms) <= now) {
+        let is_recent = |time: Millis| now < time.plus(self.interval_ms) && time <= now.plus(AHEAD_MS_MAX);
+        if !shard.time().is_some_and(is_recent) {
             return Ok(Next::Due(Why::Time));
         }
         if !Encryption::is_with(newest.encryption.as_ref(), key) {

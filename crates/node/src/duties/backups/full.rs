@@ -118,7 +118,7 @@ impl Maker<'_> {
         if !is_archiver {
             return Ok(Duration::ZERO);
         }
-        let (newest, pause) = match self.schedule.next(key, self.backups.node.clock.now()).await? {
+        let (newest, pause) = match self.schedule.next(key, self.backups.shard.wall()).await? {
             Next::InProgress => return Ok(Duration::ZERO),
             // The node that made it may have failed before the cluster knew of it.
             Next::After(newest) => (*newest, LOOK),
@@ -152,10 +152,10 @@ impl Maker<'_> {
 
     /// Deletes what has expired. Returns why some of it is still there.
     async fn delete_old(&self) -> Option<String> {
-        let (now, cluster) = (
-            self.backups.node.clock.now(),
-            self.backups.node.cluster_id().to_string(),
-        );
+        let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
+        let Ok(now) = shard.sure_time(&*shard.group.view()) else {
+            return Some("this node cannot read its state".to_owned());
+        };
         let keep_from = now.minus(self.section.keep_days * 86_400_000);
         let deletion = delete_expired(self.place, &cluster, keep_from, now).await;
         let Deletion { deleted, problems } = deletion.unwrap_or_else(|error| Deletion {

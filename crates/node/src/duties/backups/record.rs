@@ -34,14 +34,15 @@ impl Mutation for v1::RecordBackupRequest {
             .writer
             .change("the record of the newest backup", Basis::Applied, |view| {
                 // A time in the future would hide all later backups.
-                if backup.state_time > calls.shard.group.state().stamp.millis() {
+                let log_clock = calls.shard.group.state().stamp.millis();
+                if backup.state_time > log_clock {
                     let violation =
                         FieldViolation::new("backup.state_time", "is later than the cluster's time");
                     return Err(Rejection::Invalid(vec![violation]).into());
                 }
                 let found = row::read(&**view).map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
                 let expect = match found {
-                    Some(found) if found.value.state_time >= backup.state_time => {
+                    Some(found) if (backup.state_time..=log_clock).contains(&found.value.state_time) => {
                         return Ok(Decision::keep(found.value));
                     }
                     Some(found) => Expect::Stamp(found.stamp),

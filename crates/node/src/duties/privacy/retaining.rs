@@ -41,14 +41,14 @@ pub(crate) struct Found {
 pub(crate) fn find(
     rows: &RowView,
     rules: &Retention,
-    log_clock: Millis,
+    sure_time: Millis,
     after: Option<&AccountId>,
     found_max: usize,
 ) -> Result<Found, EngineError> {
     let mut found = Found::default();
     for account in schema::account::accounts_after(rows.stored(), rows.realm(), after) {
         let account = account?;
-        let expired = accounts::expired(rows, rules, &account, log_clock)?;
+        let expired = accounts::expired(rows, rules, &account, sure_time)?;
         found
             .expired
             .extend(expired.map(|expired| (account.value.id.clone(), expired)));
@@ -94,8 +94,8 @@ fn step(
     number: RealmNumber,
     unstored: &mut Option<Unstored>,
 ) -> Result<Option<Step>, EngineError> {
-    let (view, log_clock) = (&*input.view, input.state.stamp.millis());
-    let is_paused = log_clock.0 < schema::ledger::stages(view)?.value.paused_until_ms;
+    let (view, sure_time) = (&*input.view, input.sure_time);
+    let is_paused = sure_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
     let realm = schema::realm::read(view, number)?;
     let Some(realm) = realm
         .filter(|realm| is_ruled(&realm.value) && !is_paused)
@@ -112,7 +112,7 @@ fn step(
             return Ok(Some(Step::write(stored(&row, &realm))));
         }
     };
-    let (rules, day) = (&realm.value.config.retention, log_clock.0 / DAY_MS);
+    let (rules, day) = (&realm.value.config.retention, sure_time.0 / DAY_MS);
     // Release 0.3.0 does not know of backlogs.
     let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
@@ -126,7 +126,7 @@ fn step(
     let before = progress.last_account.clone();
     let chosen = choose(
         &RowView::new(input.view.clone(), realm.clone()),
-        log_clock,
+        sure_time,
         &mut progress,
     )?;
     progress.is_behind &= has_backlog;
@@ -207,7 +207,7 @@ fn count(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy
 /// Chooses and counts the changes of the next step.
 fn choose(
     rows: &RowView,
-    log_clock: Millis,
+    sure_time: Millis,
     progress: &mut Retaining,
 ) -> Result<Vec<(AccountId, accounts::Privacy)>, EngineError> {
     let (rules, mut chosen) = (&rows.realm().config.retention, Vec::new());
@@ -215,13 +215,13 @@ fn choose(
     let all = schema::account::accounts_after(rows.stored(), rows.realm(), after.as_ref());
     for (examined, account) in (1..).zip(all) {
         let account = account?;
-        if let Some(expired) = accounts::expired(rows, rules, &account, log_clock)? {
+        if let Some(expired) = accounts::expired(rows, rules, &account, sure_time)? {
             if is_spent(rules, progress) {
                 progress.is_behind = true;
                 return Ok(chosen);
             }
             // An account whose deletion has to wait still loses its attributes in time.
-            let has_attributes = !accounts::expired_attributes(rules, &account.value, log_clock).is_empty();
+            let has_attributes = !accounts::expired_attributes(rules, &account.value, sure_time).is_empty();
             let due = [
                 matches!(expired, Expired::Account(_)).then_some(accounts::Privacy::Retain),
                 has_attributes.then_some(accounts::Privacy::ExpireAttributes),

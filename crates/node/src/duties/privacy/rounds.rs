@@ -5,6 +5,7 @@
 //! member that is down delays this, but not the later rounds of the others.
 
 use holdfast_markers::{planted, reached};
+use holdfast_storage::schema;
 use holdfast_storage::schema::ledger::{self, Order};
 use holdfast_storage::schema::redaction::{self, Progress};
 use holdfast_wire::v1;
@@ -28,12 +29,10 @@ pub(crate) async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure>
     }
     let log_clock = || shard.group.state().stamp.millis();
     let time_of = |number| {
-        Ok::<_, Failure>(
-            shard
-                .look(|view| ledger::entry(view, number))?
-                .map(|entry| entry.stamp.millis())
-                .unwrap_or_default(),
-        )
+        shard.look(|view| {
+            let stamp = ledger::entry(view, number)?.map(|entry| entry.stamp);
+            Ok(schema::clock::corrections(view)?.time_of(stamp.unwrap_or_default()))
+        })
     };
     if stages.asked <= ordered
         && log_clock() < time_of(ordered + 1)?.plus(shard.node.config.erasure.pass_after_s * 1_000)

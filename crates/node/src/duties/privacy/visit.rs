@@ -24,7 +24,7 @@ pub(crate) async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> 
         let step = schema::visit::step(
             view,
             &input.shard.keys.ring,
-            state.stamp.millis(),
+            input.sure_time,
             state.feature_level,
             after.take(),
         )?;

@@ -6,9 +6,9 @@
 
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::consumer::Consumer;
 use holdfast_storage::schema::ledger;
+use holdfast_storage::schema::{change::ChangeLog, clock};
 use holdfast_types::{Delivered, Erasure, Millis, Stamp, StreamPosition};
 use holdfast_wire::convert::cursor::Cursor;
 
@@ -56,7 +56,7 @@ pub(super) fn of(
         Known::Purged(purged) => reached(view, &cursor.position)?.min(before(purged.stamp)),
     };
     // Receipts never say that a consumer has acknowledged a purge from before its registration.
-    let registered = before(Stamp::first_of(Millis(consumer.create_time_ms + 1)));
+    let registered = before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));
     let known = registered.max(Stamp(consumer.acknowledged_stamp));
     let doubtful = cursor.purges_after.min(through);
     if doubtful > known && !planted!("any-cursor-acknowledges") {

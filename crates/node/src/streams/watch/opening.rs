@@ -140,7 +140,10 @@ fn first_position(
             if time < complete_from(&log).map_err(unreadable)? {
                 return Err(expired(shard, &log));
             }
-            match log.first_at(Stamp::first_of(time)).map_err(unreadable)? {
+            let first = shard
+                .look(holdfast_storage::schema::clock::corrections)?
+                .stamp_at(time);
+            match log.first_at(first).map_err(unreadable)? {
                 Some(place) => StreamPosition {
                     sequence: place.sequence,
                     ..with(place.index, Delivered::All)

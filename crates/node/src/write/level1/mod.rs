@@ -192,12 +192,12 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<Evaluated, Failure> {
     let unreadable = |error| shard.stop_on_unreadable_row(&error);
     let (view, index) = shard.group.view_at().map_err(unreadable)?;
     let realm = realms::by_number(shard, &view, request.realm)?;
+    let (wall, doubt) = shard.doubt(state.stamp, shard.unconfirmed_ms(&*view)?);
     let rows = RowView::new(view, realm)
-        .for_a_plan(&state)
+        .for_a_plan(&state, doubt.unconfirmed_ms)
         .sharing(shard.realms.inhabited(request.realm));
-    let wall = shard.wall();
     let log_clock = current_stamp(state.stamp, wall).millis();
-    let evaluation = evaluate_on(&rows, wall, log_clock, request).map_err(unreadable)?;
+    let evaluation = evaluate_on(&rows, wall, log_clock, doubt, request).map_err(unreadable)?;
     Ok(Evaluated {
         rows,
         index,

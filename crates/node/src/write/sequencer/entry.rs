@@ -237,7 +237,10 @@ impl<'c> Entry<'c> {
         let floor = self.on.state.request_floor;
         if mutation.request_birth.is_some_and(|birth| birth < floor) {
             let rejection = Rejection::RequestIdExpired { oldest: floor };
-            return Ok(("rejected", Err(rejection.into())));
+            return Ok((
+                "rejected",
+                Err(evaluation::rejected(&writer.shard, request, &rejection)),
+            ));
         }
         evaluation::room_for(&writer.node, request)?;
         usage::count(
@@ -367,6 +370,7 @@ impl<'c> Entry<'c> {
             command: Command {
                 epoch: tip.epoch,
                 wall: self.on.wall,
+                era: tip.stamp.era(),
                 body: Body::Sequenced(sequenced),
             },
             tip,

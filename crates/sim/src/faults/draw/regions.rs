@@ -29,10 +29,10 @@ pub(super) const STORIES: &[Kind] = &[
 ];
 
 /// Adds regions to one in four runs that have no story. A third of these get a story instead of
-/// their faults. A cluster admits no read replica while its upgrade can be undone.
+/// their faults. A cluster admits no read replica at feature level 1.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story = |one: &Scheduled| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
-    if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.upgrade_final_after_s.is_some() {
+    if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.begins_at_level_1() {
         return;
     }
     let far = 1 + choices.below(2);

@@ -12,7 +12,7 @@ use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventor
 use crate::engine::{EngineError, View};
 use crate::schema::cursor::Cursor;
 use crate::schema::slotted::{self, Met};
-use crate::schema::{RowView, credential, row};
+use crate::schema::{RowView, clock, credential, row};
 
 /// Maximum number of items in one step. It is small, because other writes wait for the step. It is
 /// smaller in a simulation, so that accounts with few items need several steps.
@@ -49,7 +49,7 @@ pub fn scan<'v>(
     scope: Scope<'_>,
     after: Option<Bytes>,
 ) -> Box<dyn Iterator<Item = Result<Scanned, EngineError>> + Send + 'v> {
-    let read = move |met| read(keys, met);
+    let read = move |met| read(view, keys, met);
     let prefix = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
         Scope::Account(id) => credential::key_beside(realm, id, SUFFIX),
@@ -66,10 +66,11 @@ pub fn scan<'v>(
     Box::new(rows.map(move |row| read(row.map(Met::Own))))
 }
 
-fn read(keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
+fn read(view: &dyn View, keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
     Ok(match met? {
         Met::Own((position, value)) if KIND.has_key(&position) => {
-            let item = row::unseal(Some(keys), KIND, (&position, &value), decode)?.value;
+            let mut item = row::unseal(Some(keys), KIND, (&position, &value), decode)?.value;
+            clock::correct_item(view, &mut item)?;
             let item = Some((decode_key(&position)?, item));
             Scanned { position, item }
         }

@@ -34,6 +34,7 @@ impl Replica {
     /// Whether the mutation took effect.
     fn apply(&mut self, mutation: Mutation) -> bool {
         let command = Command {
+            era: 0,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body: Body::Mutate(mutation),

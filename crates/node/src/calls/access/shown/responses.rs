@@ -224,6 +224,7 @@ shows! {
     SetMemberAddressesRequest,
     TransferLeadershipRequest,
     FinalizeUpgradeRequest,
+    ConfirmTimeRequest,
     GetAccessRequest,
     UpdateAccessRequest,
     RevokeCertificateRequest,

@@ -1,0 +1,106 @@
+//! Finds a moment in a log whose clock was set back.
+//!
+//! The times in such a log do not rise, so a replay cannot stop at the first entry that is too
+//! late. The archiver gives each entry that sets the clock a file of its own. So the names of the
+//! files show where the corrections are.
+
+use holdfast_consensus::{Moment, archived_command};
+use holdfast_machine::Command;
+use holdfast_storage::schema::clock::corrections_after;
+use holdfast_types::{Corrections, Millis, Stamp};
+
+use crate::time::time_text;
+use crate::{BackupError, Keys, LogArchive, LogFile};
+
+/// A correction sets the clock back by more than this. The clocks of two leaders differ by less.
+const DROP_MS_MIN: u64 = 30_000;
+
+/// The corrections of the log clock that an archive has.
+#[derive(Debug, Default)]
+pub struct ArchivedCorrections {
+    /// All corrections until the last of these, including those before the archive.
+    pub corrections: Corrections,
+    /// The first log index of each era that begins in the archive.
+    eras: Vec<(u8, u64)>,
+}
+
+impl LogArchive {
+    /// Reads the corrections in these files.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub async fn corrections(
+        &self,
+        files: &[LogFile],
+        keys: &Keys,
+    ) -> Result<ArchivedCorrections, BackupError> {
+        let mut found = ArchivedCorrections::default();
+        for (before, file) in files.iter().zip(files.iter().skip(1)) {
+            if file.first != file.last || file.time.plus(DROP_MS_MIN) > before.time {
+                continue;
+            }
+            for (index, command) in self.commands(file, keys).await? {
+                let all = corrections_after(&command.body)
+                    .map_err(|error| BackupError::Invalid(error.to_string()))?;
+                // The second of two corrections in one era has no effect.
+                if let Some(all) = all.filter(|all| all.0.len() > found.corrections.0.len()) {
+                    found
+                        .eras
+                        .extend(all.0.last().map(|last| (last.next.era(), index)));
+                    found.corrections = all;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The moment that was this true time.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or the log ends before that time after a correction.
+    pub async fn moment_at(&self, time: Millis, keys: &Keys) -> Result<Moment, BackupError> {
+        let files = self.files().await?;
+        let ArchivedCorrections { corrections, eras } = self.corrections(&files, keys).await?;
+        let (false, Some(first), Some(last)) = (eras.is_empty(), files.first(), files.last()) else {
+            return Ok(Moment::Time(time));
+        };
+        let wanted = corrections.stamp_at(time);
+        let start = eras.iter().rfind(|(era, _)| *era <= wanted.era());
+        let end = eras
+            .iter()
+            .find(|(era, _)| *era > wanted.era())
+            .map(|(_, index)| *index);
+        let mut of_era = files.iter().filter(|file| {
+            start.is_none_or(|(_, start)| file.first > *start) && end.is_none_or(|end| file.last < end)
+        });
+        let mut too_late = end;
+        while let Some(file) = of_era.find(|file| file.time > wanted.millis()) {
+            let is_later = |(_, command): &(u64, Command)| {
+                command.era == wanted.era() && Stamp::in_era(command.era, command.wall) > wanted
+            };
+            if let Some((index, _)) = self.commands(file, keys).await?.into_iter().find(is_later) {
+                too_late = Some(index);
+                break;
+            }
+        }
+        match too_late {
+            Some(index) if index > first.first => Ok(Moment::Index(index - 1)),
+            // The moment is before the archive, so only a backup can have it.
+            Some(_) => Ok(Moment::Time(time)),
+            None => Err(BackupError::LogEnds {
+                index: last.last,
+                time: time_text(last.time),
+            }),
+        }
+    }
+
+    /// The commands in a file, with their log indexes.
+    async fn commands(&self, file: &LogFile, keys: &Keys) -> Result<Vec<(u64, Command)>, BackupError> {
+        let mut commands = Vec::new();
+        for stored in self.read(file.clone(), keys).await?.entries {
+            let (position, command) = archived_command(&stored)?;
+            commands.extend(command.map(|command| (position.index, command)));
+        }
+        Ok(commands)
+    }
+}

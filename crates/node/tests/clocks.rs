@@ -1,0 +1,284 @@
+//! The clocks of all nodes are wrong together. The test's own clock is right.
+
+use std::time::Duration;
+
+use holdfast_backup::time_text;
+use holdfast_types::{Clock, FEATURE_LEVEL};
+use holdfast_wire::v1::AlarmKind;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use uuid::{NoContext, Timestamp, Uuid};
+
+use crate::common::json::Api;
+use crate::common::time::TestClock;
+use crate::common::{Cluster, eventually, request_id, stored};
+use crate::items::item;
+
+const REALM: &str = "realms/default";
+const ANN: &str = "realms/default/accounts/ann";
+const BOB: &str = "realms/default/accounts/bob";
+const HOUR: i64 = 3_600_000;
+const DAY: i64 = 24 * HOUR;
+
+/// `ann` has a session of five minutes. `bob` is deleted, and has four hours left.
+struct World {
+    cluster: Cluster,
+    /// An increment that was carried out.
+    increment: Value,
+}
+
+impl World {
+    async fn new(nodes: u64) -> Self {
+        Self::on(Cluster::started(nodes).await).await
+    }
+
+    async fn on(cluster: Cluster) -> Self {
+        let increment = json!({ "name": item(ANN, "notes/count"), "delta": 1, "requestId": request_id() });
+        let world = World { cluster, increment };
+        let collections = json!({ "notes": {}, "sessions": { "defaultTtl": "300s", "itemsMax": 3 } });
+        world.api().set_rule(REALM, "collections", collections).await;
+        world
+            .api()
+            .set_rule(REALM, "deletionGrace", json!("14400s"))
+            .await;
+        world.api().account(REALM, "ann").await;
+        world.api().account(REALM, "bob").await;
+        world.api().ok("DeleteAccount", json!({ "name": BOB })).await;
+        world.put("old", "300s").await;
+        world.retry().await;
+        sleep(Duration::from_secs(3)).await;
+        world
+    }
+
+    fn api(&self) -> Api {
+        Api::of(&self.cluster, 1)
+    }
+
+    /// Sets all clocks, and waits until every duty has had its turn.
+    async fn set_clocks(&self, error_ms: i64) {
+        self.cluster
+            .clocks
+            .values()
+            .for_each(|clock| clock.set_error_ms(error_ms));
+        sleep(Duration::from_secs(12)).await;
+    }
+
+    async fn restart_with(&mut self, error_ms: i64) {
+        let ids: Vec<u64> = self.cluster.configs.keys().copied().collect();
+        for id in &ids {
+            self.cluster.stop(*id).await;
+            self.cluster.clocks[id].set_error_ms(error_ms);
+        }
+        for id in ids {
+            self.cluster.start(id).await;
+        }
+        self.cluster.wait_ready().await;
+        self.set_clocks(error_ms).await;
+    }
+
+    async fn put(&self, key: &str, ttl: &str) {
+        let name = item(ANN, &format!("sessions/{key}"));
+        self.api()
+            .ok("PutItem", json!({ "name": name, "json": "1", "ttl": ttl }))
+            .await;
+    }
+
+    async fn has(&self, key: &str) -> bool {
+        let name = item(ANN, &format!("sessions/{key}"));
+        match self.api().call("GetItem", json!({ "name": name })).await {
+            Ok(_) => true,
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => false,
+            Err(error) => panic!("{error:?}"),
+        }
+    }
+
+    async fn retry(&self) {
+        assert_eq!(
+            self.api().ok("IncrementItem", self.increment.clone()).await["value"],
+            "1"
+        );
+    }
+
+    async fn is_bob_purged(&self) -> bool {
+        match self.api().call("GetAccount", json!({ "name": BOB })).await {
+            Ok(_) => false,
+            Err(error) if error.reason == "ACCOUNT_PURGED" => true,
+            Err(error) => panic!("{error:?}"),
+        }
+    }
+
+    /// Empty: there is none.
+    async fn alarm(&self) -> String {
+        let leader = self.cluster.leader().unwrap();
+        self.cluster
+            .alarm(leader, AlarmKind::ClockLeapt)
+            .await
+            .unwrap_or_default()
+    }
+
+    /// A request id from a client whose clock is like that of the nodes.
+    fn id_by_their_clock(&self) -> String {
+        let now = self.cluster.clocks[&1].now();
+        Uuid::new_v7(Timestamp::from_unix(NoContext, now.0 / 1_000, 0)).to_string()
+    }
+
+    async fn assert_ttl_is_kept(&self) {
+        self.put("short", "3s").await;
+        sleep(Duration::from_secs(2)).await;
+        assert!(self.has("short").await);
+        sleep(Duration::from_millis(2_100)).await;
+        assert!(!self.has("short").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leap_of_running_clocks_changes_nothing() {
+    let world = World::new(3).await;
+    for (error_ms, size) in [
+        (HOUR / 6, "10 minutes"),
+        (40 * DAY, "40 days"),
+        (-40 * DAY, "40 days"),
+    ] {
+        world.set_clocks(error_ms).await;
+        let alarm = world.alarm().await;
+        assert!(alarm.contains(size) && alarm.contains("confirm-time"), "{alarm}");
+        let request =
+            json!({ "name": item(ANN, "notes/x"), "json": "1", "requestId": world.id_by_their_clock() });
+        world.api().ok("PutItem", request).await;
+        world.assert_ttl_is_kept().await;
+        world.set_clocks(0).await;
+        assert_eq!(world.alarm().await, "");
+        assert!(world.has("old").await && !world.is_bob_purged().await);
+        world.retry().await;
+    }
+    assert_eq!(world.cluster.nodes[&1].group().state().stamp.era(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leap_that_lasts_is_followed_but_destroys_nothing() {
+    let world = World::new(1).await;
+    world.put("long", "3600s").await;
+    world.set_clocks(5 * HOUR).await;
+    assert!(world.has("long").await);
+    sleep(Duration::from_secs(300)).await;
+    assert!(!world.has("long").await, "the machine may have been paused");
+    let alarm = world.alarm().await;
+    assert!(
+        alarm.contains("5 hours") && !alarm.contains("wait until"),
+        "{alarm}"
+    );
+    world.set_clocks(0).await;
+    assert!(world.has("long").await && !world.is_bob_purged().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cluster_comes_back_with_its_clocks() {
+    let mut world = World::new(3).await;
+    world.put("ended", "300s").await;
+    let create = json!({ "parent": REALM, "accountId": "cem", "account": {}, "requestId": request_id() });
+    world.api().ok("CreateAccount", create.clone()).await;
+    world.restart_with(40 * DAY).await;
+    assert!(world.alarm().await.contains("40 days"));
+    assert!(!world.has("old").await && !world.is_bob_purged().await);
+    world.retry().await;
+    world.api().ok("CreateAccount", create).await;
+    world
+        .api()
+        .ok("DeleteItem", json!({ "name": item(ANN, "sessions/ended") }))
+        .await;
+    world.put("new", "20s").await;
+
+    world.set_clocks(0).await;
+    assert_eq!(world.alarm().await, "");
+    assert!(world.has("old").await && world.has("new").await && !world.is_bob_purged().await);
+    assert!(
+        !world.has("ended").await,
+        "a logout ends a session that was only hidden"
+    );
+    world.retry().await;
+    sleep(Duration::from_secs(10)).await;
+    assert!(!world.has("new").await);
+    world.assert_ttl_is_kept().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_outage_of_a_week_only_what_cannot_be_undone_waits_for_an_operator() {
+    let mut world = World::new(1).await;
+    world.put("second", "300s").await;
+    world.put("third", "300s").await;
+    world.restart_with(7 * DAY).await;
+    assert!(!world.has("old").await);
+    let request =
+        json!({ "name": item(ANN, "sessions/new"), "json": "1", "requestId": world.id_by_their_clock() });
+    world.api().ok("PutItem", request).await;
+    assert!(!world.is_bob_purged().await);
+
+    let from_a_wrong_machine = json!({ "time": time_text(TestClock.now()) });
+    assert_eq!(
+        world.api().fails("ConfirmTime", from_a_wrong_machine).await,
+        "INVALID_FIELD time"
+    );
+    let done = world.api().confirm_time(&*world.cluster.clocks[&1]).await;
+    assert!(done["confirmed"].as_str().unwrap().starts_with("604"), "{done}");
+    eventually("bob is purged", async || world.is_bob_purged().await).await;
+    eventually("the old sessions are deleted", async || {
+        world.api().usage(REALM).await[1] == 2
+    })
+    .await;
+    assert!(world.has("new").await && world.alarm().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_of_hours_confirms_itself() {
+    let mut world = World::new(1).await;
+    world.restart_with(5 * HOUR).await;
+    assert!(world.alarm().await.contains("or wait until"));
+    sleep(Duration::from_secs(870)).await;
+    assert!(!world.is_bob_purged().await);
+    sleep(Duration::from_secs(30)).await;
+    assert!(world.is_bob_purged().await && world.alarm().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leap_is_held_back_before_the_upgrade_is_final() {
+    let mut cluster = stored::of_level(FEATURE_LEVEL - 1).await;
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let mut world = World::on(cluster).await;
+    world.restart_with(40 * DAY).await;
+    world.set_clocks(0).await;
+    assert!(world.alarm().await.contains("finish the upgrade"));
+    world.retry().await;
+    world.assert_ttl_is_kept().await;
+    world.api().ok("FinalizeUpgrade", json!({})).await;
+    eventually("the alarm ends", async || world.alarm().await.is_empty()).await;
+    assert!(world.has("old").await && !world.is_bob_purged().await);
+}
+
+/// A confirmed error leaves what release 0.4.0 left after any error.
+#[tokio::test(start_paused = true)]
+async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
+    let mut world = World::new(1).await;
+    world.restart_with(40 * DAY).await;
+    world.api().confirm_time(&*world.cluster.clocks[&1]).await;
+    sleep(Duration::from_secs(70)).await;
+    world.restart_with(0).await;
+    let alarm = world.alarm().await;
+    assert!(alarm.contains("40 days ahead of the nodes"), "{alarm}");
+    let put = || json!({ "name": item(ANN, "notes/x"), "json": "1" });
+    let refused = world.api().call("PutItem", put()).await.unwrap_err();
+    assert!(refused.reason == "REQUEST_ID_EXPIRED" && refused.metadata.contains_key("cluster_ahead_ms"));
+
+    let done = world.api().confirm_time(&TestClock).await;
+    assert!(done["oldestBirthTime"].is_string(), "{done}");
+    sleep(Duration::from_secs(302)).await;
+    world.api().ok("PutItem", put()).await;
+    world.assert_ttl_is_kept().await;
+    assert_eq!(
+        world.api().fails("IncrementItem", world.increment.clone()).await,
+        "REQUEST_ID_EXPIRED request_id"
+    );
+    assert_eq!(world.alarm().await, "");
+}

@@ -1,0 +1,138 @@
+//! The part of the log clock that is not confirmed, and the corrections of that clock. Key: shard 0
+//! (4 bytes), `z`, in the meta family.
+
+use holdfast_accounts::{Row, Versioned};
+use holdfast_machine::{Body, Mutation, Write};
+use holdfast_types::{Correction, Corrections, Item, Millis, RowKind, Stamp};
+
+use super::{Record, message};
+use crate::engine::{EngineError, View};
+use crate::proto;
+pub use crate::proto::Clock;
+
+const KIND: RowKind = RowKind::Clock;
+
+/// Reads the row.
+pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
+    Record::single(view, KIND)
+}
+
+/// The corrections in a view.
+pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
+    Ok(read(view)?.value.corrections())
+}
+
+/// The corrections after this command, if it sets the clock.
+pub fn corrections_after(body: &Body) -> Result<Option<Corrections>, EngineError> {
+    let Body::SetClock { record, .. } = body else {
+        return Ok(None);
+    };
+    let Some(Write::Put { body, .. }) = record.writes.first() else {
+        return Ok(None);
+    };
+    Ok(Some(message::<Clock>(KIND.family(), body.clone())?.corrections()))
+}
+
+impl Clock {
+    /// Its corrections.
+    pub fn corrections(&self) -> Corrections {
+        let read = |one: &proto::ClockCorrection| Correction {
+            from: Stamp(one.from_stamp),
+            by_ms: one.by_ms,
+            next: Stamp(one.next_stamp),
+        };
+        Corrections(self.corrections.iter().map(read).collect())
+    }
+
+    /// Ends the doubt.
+    pub fn confirm(&mut self) {
+        (self.unconfirmed_ms, self.since_stamp, self.confirm_time_ms) = (0, 0, 0);
+    }
+}
+
+impl Record<Clock> {
+    /// The mutation that stores the value, whatever the row has. An entry moves the log clock even
+    /// if a guard fails, so the record of that move must not have one.
+    pub fn overwrite(&self) -> Mutation {
+        Mutation {
+            guards: Vec::new(),
+            ..self.mutation()
+        }
+    }
+
+    /// The command that makes a correction and records it. It lowers the floor of request ids to
+    /// `request_floor`.
+    pub fn set_clock(mut self, correction: Correction, request_floor: Millis) -> Body {
+        self.value.corrections.push(proto::ClockCorrection {
+            from_stamp: correction.from.0,
+            by_ms: correction.by_ms,
+            next_stamp: correction.next.0,
+        });
+        Body::SetClock {
+            era: correction.next.era(),
+            request_floor,
+            record: self.overwrite(),
+        }
+    }
+}
+
+/// Corrects the lifetimes in a row that were counted from a wrong time.
+pub(super) fn correct(view: &dyn View, row: &mut Versioned<Row>) -> Result<(), EngineError> {
+    match &mut row.value {
+        Row::Item(item) => correct_item(view, item)?,
+        // A code that is older than its row ends early. But none that was revoked comes back.
+        Row::VerificationCodes(codes) => {
+            let error_ms = corrections(view)?.error_ms(row.stamp);
+            for code in codes {
+                code.expire_time = code.expire_time.minus(error_ms);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Corrects the lifetime of an item if it was counted from a wrong time.
+pub(super) fn correct_item(view: &dyn View, item: &mut Item) -> Result<(), EngineError> {
+    let Some(start) = item.counted_from else {
+        return Ok(());
+    };
+    let error_ms = corrections(view)?.error_ms(start);
+    if error_ms > 0 {
+        item.expire_time = item.expire_time.map(|time| time.minus(error_ms));
+        item.counted_from = None;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Engine;
+    use crate::faulty::FaultyDisk;
+
+    #[test]
+    fn the_stored_bytes_stay_the_same() {
+        let mut record = read(&*FaultyDisk::new(0).open().unwrap().view()).unwrap();
+        (record.value.unconfirmed_ms, record.value.since_stamp) = (1, 2);
+        record.value.confirm_time_ms = 3;
+        let correction = Correction {
+            from: Stamp(4),
+            by_ms: 5,
+            next: Stamp(6),
+        };
+        let body = record.set_clock(correction, Millis(0));
+        assert_eq!(
+            corrections_after(&body).unwrap(),
+            Some(Corrections(vec![correction]))
+        );
+        let Body::SetClock { record, .. } = body else {
+            panic!("it sets the clock")
+        };
+        let [Write::Put { key, body, .. }] = &record.writes[..] else {
+            panic!("it writes one row")
+        };
+        assert_eq!(&key[..], b"\0\0\0\0z");
+        assert_eq!(&body[..], [8, 1, 16, 2, 24, 3, 34, 6, 8, 4, 16, 5, 24, 6]);
+    }
+}
