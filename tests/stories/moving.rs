@@ -4,7 +4,7 @@ mod bad_days;
 mod one_writer;
 mod secured;
 mod silent_losses;
-mod site;
+pub(crate) mod site;
 mod writers;
 
 use std::process::Command;

@@ -8,6 +8,7 @@
 mod answers;
 mod command_help;
 mod cursor;
+mod moving;
 mod receipt;
 mod story;
 
@@ -53,6 +54,12 @@ fn releases_with(file: &str) -> Vec<PathBuf> {
     assert!(!releases.is_empty(), "no release has {file}");
     releases.sort_unstable();
     releases
+}
+
+/// The folder of the release whose files are being made.
+fn new_release() -> PathBuf {
+    let name = std::env::var("HOLDFAST_RELEASE").unwrap();
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name)
 }
 
 fn lay_out(release: &Path) -> Cluster {
@@ -318,8 +325,7 @@ fn configurations_of_a_release_are_valid() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run it for a new release only, with HOLDFAST_BIN and HOLDFAST_RELEASE=VERSION"]
 async fn keep_a_release() {
-    let name = std::env::var("HOLDFAST_RELEASE").unwrap();
-    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
+    let release = new_release();
     fs::write(
         release.join("command.txt"),
         lines(&command_help::accepted_arguments()),

@@ -7,17 +7,17 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::servers::Server;
 use holdfast_tests::{cli, eventually, skip};
 
-pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-pub(super) struct Site {
-    pub(super) cluster: Cluster,
-    pub(super) postgres: Server,
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
+    pub(crate) postgres: Server,
     /// Further environment variables of all commands.
-    pub(super) variables: Vec<(&'static str, String)>,
+    pub(crate) variables: Vec<(&'static str, String)>,
 }
 
 /// A command that is killed when this is dropped.
-pub(super) struct Running(Child);
+pub(crate) struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -29,7 +29,7 @@ impl Drop for Running {
 
 impl Site {
     /// `None` if the test is skipped.
-    pub(super) async fn start(test: &str, cluster: impl Future<Output = Cluster>) -> Option<Self> {
+    pub(crate) async fn start(test: &str, cluster: impl Future<Output = Cluster>) -> Option<Self> {
         let postgres = Server::postgres().map_err(|why| skip(test, &why)).ok()?;
         let cluster = cluster.await;
         eventually("PostgreSQL answers", async || postgres.sql("SELECT").is_ok()).await;
@@ -45,36 +45,36 @@ impl Site {
         Some(site)
     }
 
-    pub(super) fn open_shop(&self, settings: &str) {
+    pub(crate) fn open_shop(&self, settings: &str) {
         self.sql(include_str!("../../../examples/moving/shop.sql"));
         self.sql(include_str!("../../../examples/moving/move.sql"));
         self.settings(settings);
     }
 
     /// Writes the shop's settings, and these.
-    pub(super) fn settings(&self, more: &str) {
+    pub(crate) fn settings(&self, more: &str) {
         let shop = include_str!("../../../examples/moving/move.toml").replace("/shop", "/postgres");
         self.write("move.toml", &format!("{more}\n{shop}"));
     }
 
-    pub(super) fn write(&self, file: &str, text: &str) {
+    pub(crate) fn write(&self, file: &str, text: &str) {
         fs::write(self.cluster.path().join(file), text).unwrap();
     }
 
-    pub(super) async fn set_up(&self) {
+    pub(crate) async fn set_up(&self) {
         self.sql(&self.expect("setup", 0, "").await);
     }
 
-    pub(super) fn sql(&self, text: &str) -> String {
+    pub(crate) fn sql(&self, text: &str) -> String {
         self.postgres.sql(text).unwrap().join("\n")
     }
 
-    pub(super) async fn until(&self, condition: &str) {
+    pub(crate) async fn until(&self, condition: &str) {
         eventually(condition, async || self.sql(condition) == "t").await;
     }
 
     /// `holdfast WORDS`
-    pub(super) fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = cli::command(&self.cluster, &words.split(' ').collect::<Vec<_>>());
         command
             .current_dir(self.cluster.path())
@@ -86,7 +86,7 @@ impl Site {
         command
     }
 
-    pub(super) fn spawn(&self, step: &str) -> Running {
+    pub(crate) fn spawn(&self, step: &str) -> Running {
         Running(
             self.command(&format!("move {step}"))
                 .stdout(Stdio::null())
@@ -96,7 +96,7 @@ impl Site {
     }
 
     /// Runs `holdfast WORDS`, which must end with this code and say `text`. Returns its output.
-    pub(super) async fn holdfast(&self, words: &str, code: i32, text: &str) -> String {
+    pub(crate) async fn holdfast(&self, words: &str, code: i32, text: &str) -> String {
         let plain = self.command(words);
         // A `run` that fails to refuse would never end.
         let mut command = Command::new("timeout");
@@ -121,18 +121,18 @@ impl Site {
     }
 
     /// The same for `holdfast move STEP`.
-    pub(super) async fn expect(&self, step: &str, code: i32, text: &str) -> String {
+    pub(crate) async fn expect(&self, step: &str, code: i32, text: &str) -> String {
         self.holdfast(&format!("move {step}"), code, text).await
     }
 
-    pub(super) fn source_takes_writes(&self) -> bool {
+    pub(crate) fn source_takes_writes(&self) -> bool {
         let written = self.postgres.sql("UPDATE users SET name = name WHERE id = 1");
         written
             .inspect_err(|why| assert!(why.contains("have moved"), "{why}"))
             .is_ok()
     }
 
-    pub(super) async fn holdfast_takes_writes(&self) -> bool {
+    pub(crate) async fn holdfast_takes_writes(&self) -> bool {
         let words = format!(
             "account update 1 --display-name {} --output json",
             uuid::Uuid::now_v7()

@@ -18,7 +18,12 @@ pub(super) struct Release {
 }
 
 /// All releases, the newest first.
-pub(super) const RELEASES: [Release; 3] = [
+pub(super) const RELEASES: [Release; 4] = [
+    Release {
+        version: "0.4.0",
+        commit: "0988efc8fb2602aaab8b4f1bf256e54446bf88ba",
+        stories: &["upgrade::", "disputes::"],
+    },
     Release {
         version: "0.3.0",
         commit: "c0752bdd087865b3ecf3ff3d2eb0992049345bab",
