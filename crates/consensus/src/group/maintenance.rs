@@ -63,7 +63,7 @@ pub(crate) async fn watch_leadership(
 ) {
     let mut receiver = raft.metrics();
     // Most metrics change several times with each log entry. These change only with the leader, the
-    // vote and the members, and on a follower with each message of the leader.
+    // vote and the members, so they do not wake this task in between.
     let mut server = raft.server_metrics();
     // If the term is the one from before the start, its leader may have been elected long ago.
     let remembered = receiver.borrow_and_update().current_term;
@@ -186,7 +186,7 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
 pub(crate) async fn stop_when_fatal(raft: Raft, fatal: FatalSink) {
     fatal.wait().await;
     reached!("raft.stopped-by-failure");
-    if let Err(error) = raft.try_shutdown().await {
+    if let Err(error) = raft.shutdown().await {
         tracing::warn!(%error, "Raft did not stop cleanly");
     }
 }
@@ -344,17 +344,12 @@ impl Maintenance {
         }
     }
 
-    /// Records when a quorum last confirmed this leader, for its heartbeats, health and metrics.
+    /// Records when a quorum last confirmed this leader, for health, status and metrics.
     fn note_quorum(&self, metrics: &RaftMetrics<TypeConfig>) {
         if let Some(acknowledged) = &metrics.last_quorum_acked {
             self.peers.confirmed.note(acknowledged.0);
         }
-        let is_leader = metrics.current_leader == Some(metrics.id);
-        let needs_others = metrics.membership_config.voter_ids().any(|id| id != metrics.id);
-        let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.0);
-        let standing = (is_leader && needs_others).then_some((metrics.current_term, acknowledged));
-        self.peers.quiet.tick(standing);
-        let leads = is_leader && self.peers.confirmed.lately();
+        let leads = metrics.current_leader == Some(metrics.id) && self.peers.confirmed.lately();
         metrics::gauge!(RAFT_IS_LEADER).set(f64::from(u8::from(leads)));
     }
 

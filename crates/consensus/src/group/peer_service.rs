@@ -16,6 +16,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::peer_service_server;
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, VoteRequest};
+use openraft::storage::Snapshot;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -40,7 +41,7 @@ use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
 use crate::snapshot::incoming::{SILENCE_MAX, next_part};
 use crate::trace;
-use crate::type_config::{Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::type_config::{SnapshotMeta, StoredMembership, TypeConfig};
 
 /// The service on the peer port.
 #[derive(Clone)]
@@ -284,7 +285,7 @@ impl PeerService {
             Some((id, held)) if last < Some(held) => {
                 Err(Status::failed_precondition(put_back(id, last, held)))
             }
-            _ => convert::vote_request_from_wire(request, self.inner.log.vote()),
+            _ => convert::vote_request_from_wire(request),
         }
     }
 
@@ -449,8 +450,12 @@ impl peer_service_server::PeerService for PeerService {
         self.check(request.header.take(), "append")?;
         self.inner.pulse.beat();
         let request = convert::append_from_wire(request)?;
+        let prev = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let reply = self.ask(self.inner.raft.append_entries(request)).await?;
-        self.answer(convert::append_reply_to_wire(reply))
+        self.answer(convert::append_reply_to_wire(
+            reply.into_stream_result(prev, last),
+        ))
     }
 
     type ConfirmLeaderStream = BoxStream<'static, Result<wire::ConfirmLeaderReply, Status>>;

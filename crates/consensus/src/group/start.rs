@@ -120,8 +120,10 @@ pub(crate) async fn start_raft(
 /// openraft's settings. Those that safety depends on are not configurable.
 pub(crate) fn raft_config(
     config: &ConsensusConfig,
+    restore_leader: bool,
     stands_for_election: bool,
 ) -> Result<Arc<openraft::Config>, StartError> {
+    let lease = config.election_timeout_ms_max;
     let settings = openraft::Config {
         cluster_name: config.cluster_id.to_string(),
         heartbeat_interval: config.heartbeat_interval_ms,
@@ -137,14 +139,16 @@ pub(crate) fn raft_config(
         api_channel_size: Some(4_096),
         enable_elect: stands_for_election,
         enable_pre_vote: Some(true),
-        // `network::quiet` does that, with more patience.
-        quorum_loss_probe_interval: None,
-        // A restarted leader would stand at once, without asking whether it has a successor.
-        enable_leader_restore: Some(false),
+        // A leader without a quorum stops its heartbeats for a while. Otherwise the members that
+        // still receive them could not elect another leader.
+        quorum_loss_probe_interval: Some(lease * 3),
+        // A restarted leader must be elected again, because it may not have reapplied everything it
+        // acknowledged.
+        enable_leader_restore: Some(restore_leader),
         // A follower whose log has lost its end has forgotten entries that it acknowledged. The
         // leader must not hide that by sending them again.
         allow_log_reversion: Some(false),
-        backoff: Some("50ms 100ms 200ms ...1s".into()),
+        backoff: "50ms 100ms 200ms ...1s".into(),
         ..openraft::Config::default()
     };
     settings

@@ -185,13 +185,11 @@ async fn propose(raft: &Raft, goal: &Goal, joint: &Option<LogId>) -> Result<Stri
             .await;
         match changed {
             Ok(response) => return Ok(show_id(Some(&response.log_id))),
-            // openraft accepts the change only once it has seen a quorum, and the joint membership
-            // and an entry of its own term are committed.
+            // openraft accepts the change only once it has seen a quorum and the joint membership
+            // is committed.
             Err(RaftError::APIError(
                 ClientWriteError::ForwardToLeader(_)
-                | ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
-                ),
+                | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)),
             )) => tokio::time::sleep(ASK_AGAIN).await,
             Err(error) => {
                 return Err(MembershipError::Unknown {
