@@ -3,9 +3,11 @@
 mod as_if;
 mod halfway;
 mod kinds;
+mod moves;
 mod order;
 mod refusals;
 mod roles;
+mod transfers;
 
 use std::fs;
 use std::process::Command;

@@ -3,15 +3,19 @@
 //! The job's first change of a field *marks* it with the value before. Any other change of a marked
 //! field is a conflict, because it may rest on the job's value. But if it brings the old value
 //! back, the mark goes. That is how a repeated undo skips what is done.
+//!
+//! A change that is tied to others is a *step* of its own in the mark, because it may only go back
+//! with them. A step goes when the value before it is back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_accounts::ChangeKind;
+use holdfast_accounts::{ChangeEvent, ChangeKind};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
 use crate::field::is_same;
-use crate::survey::Event;
+use crate::survey::{Event, Survey};
+use crate::ties::{Tie, Ties};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
@@ -26,30 +30,65 @@ pub(crate) struct Plan {
     pub(crate) is_new: bool,
     /// The time of its last archived event.
     pub(crate) last_event: Millis,
+    /// By their numbers in the changes.
+    pub(crate) shares: Vec<Share>,
+}
+
+/// What one log entry did to the account, as far as it goes back in one request.
+#[derive(Default)]
+pub(crate) struct Share {
+    pub(crate) index: u64,
+    pub(crate) ties: Vec<Tie>,
+    pub(crate) conflict: Option<Conflict>,
+    /// The fields that it changed. In a plan, only those whose step has gone.
+    pub(crate) fields: Vec<Field>,
+}
+
+#[derive(Default)]
+struct Step {
+    before: Option<Value>,
+    index: u64,
+    /// The position of its share. `None`: it stands for any number of changes without ties.
+    share: Option<usize>,
 }
 
 #[derive(Default)]
 struct Mark {
-    before: Option<Value>,
+    /// Oldest first.
+    steps: Vec<Step>,
     conflict: Option<Conflict>,
 }
 
 struct Blame<'b> {
     job: &'b Job,
     realm: &'b Realm,
+    ties: &'b Ties,
+    account: String,
     now: Millis,
     marks: BTreeMap<Field, Mark>,
+    shares: Vec<Share>,
+    /// The fields of all shares.
+    tied: BTreeSet<Field>,
     is_new: bool,
     /// Whether anyone but the job has done something with the account.
     is_used: bool,
 }
 
-pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Millis) -> Result<Plan, Error> {
+pub(crate) fn plan(
+    mut timeline: Timeline<'_>,
+    job: &Job,
+    survey: &Survey,
+    now: Millis,
+) -> Result<Plan, Error> {
     let mut blame = Blame {
         job,
-        realm,
+        realm: &survey.realm.value,
+        ties: &survey.ties,
+        account: timeline.id.to_string(),
         now,
         marks: BTreeMap::new(),
+        shares: Vec::new(),
+        tied: BTreeSet::new(),
         is_new: false,
         is_used: false,
     };
@@ -75,25 +114,14 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
         ..Edit::default()
     };
     let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));
-    if !blame.is_new {
-        for (field, Mark { before, conflict }) in blame.marks {
-            let from = timeline.fields.remove(&field).filter(|value| value.lasts(now));
-            edit.changes.push(match conflict {
-                // The values, and the key of an item, may be those of another person.
-                Some(Conflict::Merged) => Change::left(field.group(), Conflict::Merged),
-                _ => Change {
-                    field,
-                    from,
-                    to: before,
-                    outcome: conflict.map_or(Outcome::Planned, Outcome::Left),
-                },
-            });
-        }
-        edit.changes.dedup_by(|one, other| one.field == other.field);
-    } else if account.delete_time.is_none() {
+    edit.changes = blame.changes(timeline.fields);
+    if blame.is_new && account.delete_time.is_none() {
         edit.changes
             .push(Change::planned(Field::Deletion, None, Some(Value::Pending)));
         edit.leave(&Conflict::Used, |_| blame.is_used);
+    }
+    if let Some(conflict) = survey.ties.silent_part(&timeline.id) {
+        edit.leave(&conflict, |one| one.to == Some(Value::Pending));
     }
     // A hold keeps the new account from being purged.
     if blame.is_new && has_held {
@@ -114,7 +142,13 @@ pub(crate) fn plan(mut timeline: Timeline<'_>, job: &Job, realm: &Realm, now: Mi
         item_event,
         is_new: blame.is_new,
         last_event,
+        shares: blame.shares,
     })
+}
+
+/// Whether an event is one of the job that an undo may take back.
+pub(crate) fn is_own(job: &Job, event: &Event) -> bool {
+    job.has(event) && !is_merge(event)
 }
 
 fn is_merge(event: &Event) -> bool {
@@ -122,7 +156,7 @@ fn is_merge(event: &Event) -> bool {
 }
 
 /// Whether an event may have changed a field.
-fn names(event: &Event, field: &Field) -> bool {
+pub(crate) fn names(event: &Event, field: &Field) -> bool {
     match field {
         Field::Item(place, _) => event.value.items.iter().any(|item| {
             item.place.collection == place.collection
@@ -132,15 +166,105 @@ fn names(event: &Event, field: &Field) -> bool {
     }
 }
 
+/// The fields that an event names: its items, or else its groups.
+fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
+    if event.items.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
+        return event.fields.iter().cloned().map(Field::Other).collect();
+    }
+    event
+        .items
+        .iter()
+        .map(|item| Field::of_item(realm, &item.place))
+        .collect()
+}
+
+fn any(events: &[&Event], field: &Field) -> bool {
+    events.iter().any(|event| names(event, field))
+}
+
 impl Blame<'_> {
+    /// Turns the marks into changes: one for each step, newest first. `fields` are those of now.
+    fn changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for (field, Mark { steps, conflict }) in std::mem::take(&mut self.marks) {
+            let has_ties = steps.iter().any(|step| step.share.is_some());
+            // The other fields of a new account go with it.
+            if self.is_new && !has_ties {
+                continue;
+            }
+            let mut from = fields.remove(&field).filter(|value| value.lasts(self.now));
+            for Step { before, index, share } in steps.into_iter().rev() {
+                if let Some(share) = share {
+                    self.shares[share].fields.retain(|other| *other != field);
+                } else if has_ties {
+                    self.shares.push(Share {
+                        index,
+                        ..Share::default()
+                    });
+                }
+                let from = std::mem::replace(&mut from, before.clone());
+                let change = match conflict.clone() {
+                    // The values, and the key of an item, may be those of another person.
+                    Some(Conflict::Merged) => Change::left(field.group(), Conflict::Merged),
+                    conflict => Change {
+                        outcome: conflict.map_or(Outcome::Planned, Outcome::Left),
+                        ..Change::planned(field.clone(), from, before)
+                    },
+                };
+                let knot = has_ties.then(|| share.unwrap_or(self.shares.len() - 1) as u64);
+                changes.push(Change { knot, ..change });
+            }
+        }
+        changes.dedup_by(|one, other| one.field == other.field && one.knot.or(other.knot).is_none());
+        changes
+    }
+
+    /// Notes the account's share in an entry. Returns its position, if the entry has ties.
+    fn share(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
+        let (mut share, mut tying, mut is_mixed) = (Share::default(), Vec::new(), false);
+        for event in own {
+            let Some((tie, conflict)) = self.ties.of_event(event) else {
+                continue;
+            };
+            share.ties.push(tie);
+            share.conflict = share.conflict.or(conflict.cloned());
+            is_mixed |= named(self.realm, &event.value)
+                .iter()
+                .any(|field| any(others, field));
+            tying.push(*event);
+        }
+        for change in entry.changes.iter().filter(|change| any(own, &change.field)) {
+            let handovers = self.ties.of_change(self.realm, entry.index, change, self.now);
+            let [from, to] = self.lasting(change);
+            if (any(&tying, &change.field) || !handovers.is_empty()) && !is_same(from, to) {
+                match any(others, &change.field) {
+                    true => is_mixed = true,
+                    false => share.fields.push(change.field.clone()),
+                }
+            }
+            share.ties.extend(handovers);
+        }
+        if share.ties.is_empty() {
+            return None;
+        }
+        share.index = entry.index;
+        share.conflict = share
+            .conflict
+            .or(is_mixed.then(|| Conflict::Tied(self.account.clone())));
+        self.tied.extend(share.fields.iter().cloned());
+        self.shares.push(share);
+        Some(self.shares.len() - 1)
+    }
+
+    /// The values before and after a change, unless they have ended by now.
+    fn lasting<'c>(&self, change: &'c Change) -> [Option<&'c Value>; 2] {
+        [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.lasts(self.now)))
+    }
+
     fn entry(&mut self, entry: &Entry) {
-        let (own, others): (Vec<_>, Vec<_>) = entry
-            .events
-            .iter()
-            .partition(|event| self.job.has(event) && !is_merge(event));
+        let (own, others): (Vec<_>, Vec<_>) = entry.events.iter().partition(|event| is_own(self.job, event));
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
-        self.is_used |= !others.is_empty() || (entry.has_use && own.is_empty());
-        let any = |events: &[&Event], field: &Field| events.iter().any(|event| names(event, field));
+        let share = self.share(entry, &own, &others);
         // Holdfast removes what has expired without a request id. That only completes the job's
         // change.
         let asked: Vec<_> = others
@@ -154,34 +278,36 @@ impl Blame<'_> {
             .flat_map(|event| &event.value.items)
             .any(|item| item.deleted)
         {
+            let changed: BTreeSet<_> = entry.changes.iter().map(|change| &change.field).collect();
             self.contest(&Conflict::Changed, |field| {
-                matches!(field, Field::Item(..)) && any(&asked, field)
+                matches!(field, Field::Item(..)) && any(&asked, field) && !changed.contains(field)
             });
         }
         for event in entry.events.iter().filter(|event| is_merge(event)) {
             self.merge(event);
         }
+        // An interrupted undo has not used a new account by taking its knots back.
+        let mut unwound = 0;
         for change in &entry.changes {
             let has_expired =
                 change.to.is_none() && change.from.as_ref().is_some_and(|one| !one.lasts(self.now));
             match (any(&own, &change.field), any(&others, &change.field)) {
-                (true, false) => self.by_job(change, entry.has_take),
+                (true, false) => {
+                    let share = share.filter(|at| self.shares[*at].fields.contains(&change.field));
+                    self.by_job(change, entry, share);
+                }
                 (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),
                 (false, _) if has_expired && !entry.has_take && !any(&asked, &change.field) => {}
-                (false, _) => self.by_other(change),
+                (false, _) => {
+                    unwound += usize::from(self.by_other(change) && self.tied.contains(&change.field))
+                }
             }
         }
+        let is_unwinding = unwound > 0 && unwound == entry.changes.len();
+        self.is_used |= (!others.is_empty() && !is_unwinding) || (entry.has_use && own.is_empty());
         for event in own.iter().map(|event| &event.value) {
             // Two changes may have cancelled each other, so that no row shows them.
-            let items = event
-                .items
-                .iter()
-                .map(|item| Field::of_item(self.realm, &item.place));
-            let mut named: BTreeSet<Field> = items.collect();
-            if named.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
-                named = event.fields.iter().cloned().map(Field::Other).collect();
-            }
-            for field in named {
+            for field in named(self.realm, event) {
                 if any(&others, &field) {
                     let name = field.to_string();
                     self.contest(&Conflict::SameEntry, |marked| marked.group() == name);
@@ -204,36 +330,54 @@ impl Blame<'_> {
         }
     }
 
-    fn by_job(&mut self, change: &Change, has_take: bool) {
-        let [from, to] =
-            [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.lasts(self.now)));
+    fn by_job(&mut self, change: &Change, entry: &Entry, share: Option<usize>) {
+        let [from, to] = self.lasting(change);
         let conflict = self
             .marks
             .get(&Field::Other(change.field.group()))
             .and_then(|mark| mark.conflict.clone());
         let mark = self.marks.entry(change.field.clone());
         let mark = mark.or_insert_with(|| Mark {
-            before: from.cloned(),
+            steps: Vec::new(),
             conflict,
         });
-        if mark.conflict.is_none() && is_same(mark.before.as_ref(), to) {
-            self.marks.remove(&change.field);
-        } else if has_take && matches!(change.field, Field::Item(..)) {
+        if share.is_some() || mark.steps.last().is_none_or(|last| last.share.is_some()) {
+            mark.steps.push(Step {
+                before: from.cloned(),
+                index: entry.index,
+                share,
+            });
+        }
+        let is_back = |last: &mut Step| mark.conflict.is_none() && is_same(last.before.as_ref(), to);
+        if mark.steps.pop_if(is_back).is_some() {
+            if mark.steps.is_empty() {
+                self.marks.remove(&change.field);
+            }
+        } else if entry.has_take && matches!(change.field, Field::Item(..)) {
             mark.conflict.get_or_insert(Conflict::Taken);
         }
     }
 
-    fn by_other(&mut self, change: &Change) {
+    /// Returns whether the change has taken steps back.
+    fn by_other(&mut self, change: &Change) -> bool {
+        let [_, to] = self.lasting(change);
         let Some(mark) = self.marks.get_mut(&change.field) else {
-            return;
+            return false;
         };
-        let to = change.to.as_ref().filter(|one| one.lasts(self.now));
         let is_login = matches!(change.field, Field::Credential(_)) && is_same(change.from.as_ref(), to);
-        if matches!(mark.conflict, None | Some(Conflict::Changed)) && is_same(mark.before.as_ref(), to) {
-            self.marks.remove(&change.field);
-        } else if !is_login {
-            mark.conflict.get_or_insert(Conflict::Changed);
+        let is_back = |step: &Step| is_same(step.before.as_ref(), to);
+        let kept = match mark.conflict {
+            None => mark.steps.iter().rposition(is_back),
+            Some(Conflict::Changed) => mark.steps.first().is_some_and(is_back).then_some(0),
+            Some(_) => None,
+        };
+        match kept {
+            Some(0) => drop(self.marks.remove(&change.field)),
+            Some(kept) => mark.steps.truncate(kept),
+            None if is_login => {}
+            None => mark.conflict = mark.conflict.take().or(Some(Conflict::Changed)),
         }
+        kept.is_some()
     }
 
     fn merge(&mut self, event: &Event) {
@@ -259,6 +403,9 @@ impl Blame<'_> {
 
     fn give_up(&mut self, field: Field, conflict: Conflict) {
         let mark = self.marks.entry(field).or_default();
+        if mark.steps.is_empty() {
+            mark.steps.push(Step::default());
+        }
         if mark.conflict != Some(Conflict::Merged) {
             mark.conflict = Some(conflict);
         }

@@ -28,6 +28,8 @@ pub struct Change {
     pub to: Option<Value>,
     /// What became of it.
     pub outcome: Outcome,
+    /// The number of its knot, if its field has ties. Until the knots are made, that of its share.
+    pub(crate) knot: Option<u64>,
 }
 
 /// What became of a change.
@@ -75,6 +77,14 @@ pub enum Conflict {
     Replacement,
     #[error("its credentials can go back only after the undeletion; restrict the account first")]
     Unprotected,
+    #[error("it can only go back together with a change of account {0}, which stays")]
+    Tied(String),
+    #[error("its request has also changed account {0}, which --account leaves out")]
+    NotSelected(String),
+    #[error("its transaction may also have changed the collection {0}, which had no feed")]
+    NoFeed(String),
+    #[error("it is tied to other changes, and no single request can take all back: {0}")]
+    NotAtomic(&'static str),
     #[error("{0}")]
     Refused(String),
 }
@@ -97,6 +107,9 @@ impl Conflict {
             Conflict::RestoresSecret => "RESTORES_SECRET",
             Conflict::Replacement => "REPLACEMENT",
             Conflict::Unprotected => "UNPROTECTED",
+            Conflict::Tied(_) | Conflict::NotSelected(_) => "TIED",
+            Conflict::NoFeed(_) => "NO_FEED",
+            Conflict::NotAtomic(_) => "NOT_ATOMIC",
             Conflict::Refused(_) => "REFUSED",
         }
     }
@@ -109,6 +122,7 @@ impl Change {
             from,
             to,
             outcome: Outcome::Planned,
+            knot: None,
         }
     }
 
@@ -125,6 +139,15 @@ impl Change {
         matches!(self.to, Some(Value::Restriction(_))) && !self.lifts()
     }
 
+    /// Makes this change in a list of labels, if it is about one.
+    pub(crate) fn relabel(&self, labels: &mut BTreeMap<String, String>) {
+        match (&self.field, &self.to) {
+            (Field::Label(name), Some(Value::Text(to))) => drop(labels.insert(name.clone(), to.clone())),
+            (Field::Label(name), _) => drop(labels.remove(name)),
+            _ => {}
+        }
+    }
+
     /// A conflict that shows no value.
     pub(crate) fn left(name: impl Into<String>, conflict: Conflict) -> Self {
         Change {
@@ -139,6 +162,13 @@ impl Edit {
         self.changes
             .iter_mut()
             .filter(|change| change.outcome == Outcome::Planned)
+    }
+
+    /// Follows the account through a request that has made the changes at these positions.
+    pub(crate) fn note_written(&mut self, positions: &[usize]) {
+        let written = || positions.iter().map(|at| &self.changes[*at]);
+        self.revision += u64::from(written().any(|change| !matches!(change.field, Field::Item(..))));
+        written().for_each(|change| change.relabel(&mut self.labels));
     }
 
     /// Gives up some of the planned changes.

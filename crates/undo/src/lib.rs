@@ -8,10 +8,13 @@
 //! | `archive` | chooses the backup, waits for the log, and reads it with the state machine |
 //! | `search` | finds rows in the sorted files of the backup |
 //! | `survey` | finds the accounts of a job |
+//! | `ties` | finds the changes that may only go back together |
 //! | `trails` | collects the rows of as many of them as fit into memory |
 //! | `timeline` | turns an account's rows into changes of `field`s |
 //! | `blame` | decides which fields can go back |
 //! | `write` | carries out an `edit` with ordinary requests, under etags |
+//! | `knots` | joins the tied changes of all accounts |
+//! | `unwind`, `reversal` | take each knot back with one transaction, newest first |
 //! | `undo`, `past`, `matching` | the three uses |
 //!
 //! This crate prints nothing and writes no file. An interrupted run is simply repeated: a field
@@ -23,14 +26,19 @@ mod blame;
 mod edit;
 mod error;
 mod field;
+mod knots;
 mod matching;
 mod past;
+mod reversal;
 mod rows;
 mod search;
+mod sets;
 mod survey;
+mod ties;
 mod timeline;
 mod trails;
 mod undo;
+mod unwind;
 mod write;
 
 pub use archive::Backups;

@@ -16,6 +16,8 @@ use crate::Error;
 use crate::archive::Archive;
 use crate::rows::Rows;
 use crate::search::head;
+use crate::sets::Sets;
+use crate::ties::Ties;
 
 pub(crate) type Event = Versioned<ChangeEvent>;
 
@@ -68,6 +70,9 @@ pub(crate) fn new_event(realm: RealmNumber, index: u64, row: &SequencedRow) -> R
     Ok((of == realm).then_some(event))
 }
 
+/// The hash of an account's key, and its placement and slot.
+pub(crate) type Member = (u64, [u8; 4]);
+
 /// The rows that matter.
 #[derive(Default)]
 pub(crate) struct Wanted {
@@ -76,6 +81,10 @@ pub(crate) struct Wanted {
     hasher: RandomState,
     /// The placements and slots of the accounts.
     pub(crate) slots: BTreeSet<[u8; 4]>,
+    /// The accounts that have ties to each other, by their hashes. They are read together.
+    groups: Sets,
+    /// The placements and slots of those.
+    pub(crate) grouped_slots: BTreeSet<[u8; 4]>,
     pub(crate) credentials: bool,
     pub(crate) collections: BTreeSet<String>,
     /// Whether logins matter, because they show that a new account is in use.
@@ -93,10 +102,31 @@ impl Wanted {
         self.accounts.contains(&self.hasher.hash_one(account_key))
     }
 
+    pub(crate) fn member(&self, account_key: &[u8]) -> Member {
+        (
+            self.hasher.hash_one(account_key),
+            head(Family::Account, account_key).1,
+        )
+    }
+
     pub(crate) fn add(&mut self, realm: &Realm, id: &AccountId) {
-        let key = account::key(realm, id);
-        self.accounts.insert(self.hasher.hash_one(&key[..]));
-        self.slots.insert(head(Family::Account, &key).1);
+        let (hash, slot) = self.member(&account::key(realm, id));
+        self.accounts.insert(hash);
+        self.slots.insert(slot);
+    }
+
+    /// Puts two accounts into one group.
+    pub(crate) fn join(&mut self, one: Member, other: Member) {
+        if one != other {
+            self.groups.join(one.0, other.0);
+            self.grouped_slots.extend([one.1, other.1]);
+        }
+    }
+
+    /// The number of an account's group, if it is in one.
+    pub(crate) fn group(&self, account_key: &[u8]) -> Option<u64> {
+        let hash = self.hasher.hash_one(account_key);
+        (!self.groups.is_alone(hash)).then(|| self.groups.root(hash))
     }
 
     fn note(&mut self, realm: &Realm, index: u64, event: ChangeEvent) {
@@ -145,6 +175,7 @@ pub(crate) struct Survey {
     /// The realm as it is now, except that a collection which was secret still is.
     pub(crate) realm: Arc<Versioned<Realm>>,
     pub(crate) wanted: Wanted,
+    pub(crate) ties: Ties,
     pub(crate) ring: Arc<Keyring>,
 }
 
@@ -161,7 +192,9 @@ impl Survey {
         note_keys(&archive.meta)?;
         let (mut past, realm_key) = (PastRules::default(), realm::key(archive.realm));
         past.note(job, realm::read(&archive.meta, archive.realm)?);
+        let mut ties = Ties::default();
         let replay = archive.replay(|index, rows, meta| {
+            let mut events = Vec::new();
             for row in rows {
                 if row.0 == Family::Meta && RowKind::Keys.has_key(&row.1) {
                     note_keys(meta)?;
@@ -169,11 +202,15 @@ impl Survey {
                 if row.0 == Family::Meta && row.1 == realm_key {
                     past.note(job, realm::read(meta, archive.realm)?);
                 }
-                if let Some(event) = new_event(archive.realm, index, row)?.filter(|event| job.has(event)) {
-                    let realm = match &found {
-                        Some(realm) => realm,
-                        None => &*found.insert(realm_in(meta)?.value),
-                    };
+                events.extend(new_event(archive.realm, index, row)?);
+            }
+            if events.iter().any(|event| job.has(event)) {
+                let realm = match &found {
+                    Some(realm) => realm,
+                    None => &*found.insert(realm_in(meta)?.value),
+                };
+                ties.note((realm, job), &events, rows, &mut wanted)?;
+                for event in events.into_iter().filter(|event| job.has(event)) {
                     wanted.note(realm, index, event.value);
                 }
             }
@@ -184,19 +221,14 @@ impl Survey {
         if !with_sealed {
             (wanted.credentials, wanted.collections) = (false, BTreeSet::new());
         }
-        let ring = Arc::new(Keyring::default());
         wrapped.remove(&keys::RECEIPT_KEY);
-        if wanted.credentials || !wanted.collections.is_empty() {
-            for (id, key) in wrapped {
-                let root = archive
-                    .backups
-                    .root
-                    .as_ref()
-                    .ok_or_else(|| Error::Sealed(key.root_key.clone()))?;
-                root.unwrap(&[key])
-                    .await?
-                    .into_iter()
-                    .for_each(|key| ring.insert(id, key));
+        wrapped.retain(|_, _| wanted.credentials || !wanted.collections.is_empty());
+        let ring = Arc::new(Keyring::default());
+        for (id, key) in wrapped {
+            let root = archive.backups.root.as_ref();
+            let root = root.ok_or_else(|| Error::Sealed(key.root_key.clone()))?;
+            for key in root.unwrap(&[key]).await? {
+                ring.insert(id, key);
             }
         }
         let mut realm = realm_in(&meta)?;
@@ -209,6 +241,7 @@ impl Survey {
             unseen: past.unseen,
             realm: Arc::new(realm),
             wanted,
+            ties,
             ring,
         })
     }

@@ -20,6 +20,7 @@ use crate::{Change, Error, Field, Outcome, Value, field};
 /// What one log entry did to an account.
 #[derive(Default)]
 pub(crate) struct Entry {
+    pub(crate) index: u64,
     pub(crate) events: Vec<Event>,
     /// Also the fields in which only a time has changed.
     pub(crate) changes: Vec<Change>,
@@ -118,14 +119,12 @@ impl<'s> Timeline<'s> {
                 let from = self.fields.remove(&field);
                 self.fields.extend(to.clone().map(|to| (field.clone(), to)));
                 entry.changes.push(Change {
-                    field,
-                    from,
-                    to,
                     outcome: Outcome::Done,
+                    ..Change::planned(field, from, to)
                 });
             }
         }
-        Ok(entry)
+        Ok(Entry { index, ..entry })
     }
 
     fn absent(

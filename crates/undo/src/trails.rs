@@ -1,8 +1,8 @@
 //! Collects all versions of the wanted rows, by account. If they exceed the memory, the accounts
 //! with the last keys are dropped, and another pass begins with them. So no personal data is ever
-//! written to a disk.
+//! written to a disk. Accounts with ties to each other are kept or dropped together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_storage::schema::account;
@@ -17,6 +17,10 @@ use crate::survey::{Survey, Wanted, new_event};
 const OVERHEAD_BYTES: usize = 256;
 /// The part of an account's key before its id.
 const HEAD_BYTES: usize = 8;
+/// The rows of a group are stored under these bytes, its number, and the keys of its accounts. No
+/// account has this placement, so groups come last.
+const GROUP: [u8; 4] = [u8::MAX; 4];
+const GROUP_BYTES: usize = GROUP.len() + size_of::<u64>();
 /// Stands for all log indexes before the job.
 pub(crate) const BEFORE: u64 = 0;
 
@@ -44,12 +48,12 @@ pub(crate) struct Trails {
     bytes: usize,
     bytes_max: usize,
     from: Vec<u8>,
-    /// The key of the first account that was dropped.
+    /// The first [`unit`] that was dropped.
     pub(crate) rest: Option<Vec<u8>>,
 }
 
 impl Trails {
-    /// Reads the accounts from this key on. The first one is kept whatever its size.
+    /// Reads the units from this one on. The first one is kept whatever its size.
     pub(crate) async fn read(
         archive: &mut Archive,
         survey: &Survey,
@@ -74,9 +78,8 @@ impl Trails {
                 } else if at != BEFORE
                     && let Some(event) = new_event(realm.number, index, row)?
                 {
-                    let owner = account::key(realm, &event.value.account);
-                    if trails.covers(wanted, &owner) {
-                        trails.put((owner.to_vec(), at, Part::Event(position)), row.2.as_deref());
+                    if let Some(owner) = trails.name(wanted, &account::key(realm, &event.value.account)) {
+                        trails.put((owner, at, Part::Event(position)), row.2.as_deref());
                     }
                 }
             }
@@ -84,9 +87,9 @@ impl Trails {
         });
         replay.await?;
         let slot = |key: &Vec<u8>| head(Family::Account, key).1;
-        let slots = wanted
-            .slots
-            .range(slot(&trails.from)..=trails.rest.as_ref().map_or([u8::MAX; 4], slot));
+        let last = trails.rest.as_ref().map_or(GROUP, slot);
+        let mut slots: BTreeSet<_> = wanted.slots.range(slot(&trails.from)..=last).collect();
+        slots.extend(wanted.grouped_slots.iter().filter(|_| last == GROUP));
         let families = [
             Some(Family::Account),
             wanted.credentials.then_some(Family::Credential),
@@ -95,7 +98,7 @@ impl Trails {
         let heads = families
             .into_iter()
             .flatten()
-            .flat_map(|family| slots.clone().map(move |slot| (family, *slot)));
+            .flat_map(|family| slots.iter().map(move |slot| (family, **slot)));
         let heads: Vec<_> = heads.collect();
         let search = archive.search(&heads, |family, (key, value)| {
             let name = trails
@@ -116,40 +119,54 @@ impl Trails {
             let ((_, index, part), value) = entry.remove_entry();
             trail.push((index, part, value));
         }
-        Some((owner, trail))
+        let start = if owner.starts_with(&GROUP) { GROUP_BYTES } else { 0 };
+        Some((owner[start..].to_vec(), trail))
     }
 
-    fn covers(&self, wanted: &Wanted, owner: &[u8]) -> bool {
-        *owner >= *self.from && self.rest.as_deref().is_none_or(|rest| owner < rest) && wanted.has(owner)
+    /// Takes the next account, and all that have ties to it. Empty: there is none.
+    pub(crate) fn pop_unit(&mut self) -> Vec<(Vec<u8>, Trail)> {
+        let next = |trails: &Self| Some(unit(&trails.versions.first_key_value()?.0.0).to_vec());
+        let (first, mut all) = (next(self), Vec::new());
+        while first.is_some() && next(self) == first {
+            all.extend(self.pop());
+        }
+        all
     }
 
-    /// The key of a row's account, and what the row is. `None`: it does not matter.
+    /// The name under which an account's rows are stored. `None`: it is not for this pass.
+    fn name(&self, wanted: &Wanted, owner: &[u8]) -> Option<Vec<u8>> {
+        if !wanted.has(owner) {
+            return None;
+        }
+        let name = match wanted.group(owner) {
+            Some(group) => [&GROUP[..], &group.to_be_bytes(), owner].concat(),
+            None => owner.to_vec(),
+        };
+        let is_covered =
+            *unit(&name) >= *self.from && self.rest.as_deref().is_none_or(|rest| unit(&name) < rest);
+        is_covered.then_some(name)
+    }
+
+    /// The name of a row's account, and what the row is. `None`: it does not matter.
     fn part(&self, wanted: &Wanted, family: Family, key: &[u8]) -> Option<(Vec<u8>, Part)> {
         if !matches!(family, Family::Account | Family::Credential | Family::Activity) {
             return None;
         }
-        let id = key.get(HEAD_BYTES..)?.split(|byte| *byte == b'/').next()?;
-        let (owner, suffix) = key.split_at(HEAD_BYTES + id.len());
-        if !self.covers(wanted, owner) {
-            return None;
-        }
-        let item = suffix.strip_prefix(&RowKind::Item.suffix());
-        let item = item.and_then(|name| str::from_utf8(name).ok()?.split_once('/'));
-        let part = match (family, item) {
+        let (owner, suffix) = split_key(key)?;
+        let name = self.name(wanted, owner)?;
+        let part = match (family, item_in(suffix)) {
             (Family::Account, _) => Part::Account,
             (Family::Credential, _) => {
                 (wanted.credentials && suffix.is_empty()).then_some(Part::Credentials)?
             }
-            (_, Some((TAKEN_ITEMS, _))) => Part::Take,
-            (_, Some((name, key))) if wanted.collections.contains(name) => {
-                Part::Item(ItemPlace::new(name, key).into())
-            }
+            (_, Some(place)) if place.collection == TAKEN_ITEMS => Part::Take,
+            (_, Some(place)) if wanted.collections.contains(&place.collection) => Part::Item(place.into()),
             _ if RowKind::Inventory.has_key(key) => {
                 (!wanted.collections.is_empty()).then_some(Part::Inventory)?
             }
             _ => wanted.uses.then_some(Part::Use)?,
         };
-        Some((owner.to_vec(), part))
+        Some((name, part))
     }
 
     fn put(&mut self, name: (Vec<u8>, u64, Part), value: Option<&[u8]>) {
@@ -162,15 +179,45 @@ impl Trails {
         self.bytes += size(&value);
         self.bytes -= self.versions.insert(name, value).as_ref().map_or(0, size);
         while self.bytes > self.bytes_max {
-            let mut owners = self.versions.keys().map(|name| &name.0);
+            let mut owners = self.versions.keys().map(|name| unit(&name.0));
             let first = owners.next();
-            let Some(last) = owners.next_back().filter(|last| Some(*last) != first).cloned() else {
+            let Some(last) = owners
+                .next_back()
+                .filter(|last| Some(*last) != first)
+                .map(<[u8]>::to_vec)
+            else {
                 break;
             };
-            while let Some(entry) = self.versions.last_entry().filter(|entry| entry.key().0 == last) {
+            while let Some(entry) = self
+                .versions
+                .last_entry()
+                .filter(|entry| unit(&entry.key().0) == last)
+            {
                 self.bytes -= size(&entry.remove());
             }
             self.rest = Some(last);
         }
     }
+}
+
+/// The part of a name that is kept or dropped as one: a group, or an account outside of any.
+fn unit(name: &[u8]) -> &[u8] {
+    if name.starts_with(&GROUP) {
+        &name[..GROUP_BYTES]
+    } else {
+        name
+    }
+}
+
+/// The key of a row's account, and the rest of the row's key.
+pub(crate) fn split_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let id = key.get(HEAD_BYTES..)?.split(|byte| *byte == b'/').next()?;
+    Some(key.split_at(HEAD_BYTES + id.len()))
+}
+
+/// The item that such a rest names.
+pub(crate) fn item_in(suffix: &[u8]) -> Option<ItemPlace> {
+    let name = suffix.strip_prefix(&RowKind::Item.suffix())?;
+    let (collection, key) = str::from_utf8(name).ok()?.split_once('/')?;
+    Some(ItemPlace::new(collection, key))
 }

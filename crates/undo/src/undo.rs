@@ -1,5 +1,8 @@
 //! Undoes a job, a few accounts at a time. The archive ends when the run begins, so each plan is
 //! compared with the cluster before it is shown or written.
+//!
+//! Changes without ties go first, so that a deleted account is back before its knots need it.
+//! Deletions and the ends of restrictions wait for the knots.
 
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
@@ -11,10 +14,13 @@ use tonic::Code;
 use crate::archive::Archive;
 use crate::blame::{self, Plan};
 use crate::field::end_of;
+use crate::knots::{self, Knots};
 use crate::survey::Survey;
+use crate::ties::find_handovers;
 use crate::timeline::Timeline;
 use crate::trails::Trails;
-use crate::write::{ATTEMPTS, find, identifiers, reference};
+use crate::unwind::unwind;
+use crate::write::{ATTEMPTS, find, only_in, reference};
 use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer};
 
 /// What an undo may do.
@@ -73,7 +79,7 @@ impl Undo {
                 .extend(id.other_spellings().into_iter().chain([id]).filter(is_stored));
         }
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
-        let survey = Survey::of(&archive, &job, true).await?;
+        let mut survey = Survey::of(&archive, &job, true).await?;
         if survey.wanted.count() == 0 {
             let mut why = format!("no change in {} matches", writer.cluster.realm);
             if !survey.unseen.is_empty() {
@@ -82,6 +88,13 @@ impl Undo {
             }
             return Err(Error::NotFound(why));
         }
+        Box::pin(find_handovers(
+            &mut archive,
+            &mut survey,
+            (&job, options.now),
+            options.memory_bytes,
+        ))
+        .await?;
         let trails = Trails::read(&mut archive, &survey, Vec::new(), options.memory_bytes).await?;
         Ok(Undo {
             writer,
@@ -110,14 +123,14 @@ impl Undo {
     pub async fn next_round(&mut self) -> Result<Option<Vec<Edit>>, Error> {
         let mut plans = Vec::new();
         while plans.len() < self.writer.round() {
-            if let Some(trail) = self.trails.pop() {
-                let timeline = Timeline::new(&self.survey, trail)?;
-                plans.push(blame::plan(
-                    timeline,
-                    &self.job,
-                    &self.survey.realm.value,
-                    self.options.now,
-                )?);
+            let unit = self.trails.pop_unit();
+            if !unit.is_empty() {
+                for trail in unit {
+                    let timeline = Timeline::new(&self.survey, trail)?;
+                    plans.push(blame::plan(timeline, &self.job, &self.survey, self.options.now)?);
+                    // Open connections must answer their pings.
+                    tokio::task::yield_now().await;
+                }
             } else if let Some(rest) = self.trails.rest.clone() {
                 self.trails =
                     Trails::read(&mut self.archive, &self.survey, rest, self.options.memory_bytes).await?;
@@ -125,17 +138,37 @@ impl Undo {
                 break;
             }
         }
-        self.writer
-            .pace(plans.iter().filter(|plan| !plan.edit.changes.is_empty()).count())
-            .await;
-        let edits = try_join_all(plans.into_iter().map(|plan| self.carry_out(plan))).await?;
+        let knots = knots::tie(&mut plans);
+        let changing = plans.iter_mut().filter(|plan| !plan.edit.changes.is_empty());
+        self.carry_out_all(changing.collect(), &knots).await?;
+        Box::pin(unwind(
+            &mut self.writer,
+            &self.survey.realm.value,
+            &mut plans,
+            &knots,
+        ))
+        .await?;
+        let waiting = plans.iter_mut().filter(|plan| {
+            let changes = || plan.edit.changes.iter();
+            changes().any(|one| one.knot.is_some())
+                && changes().any(|one| one.knot.is_none() && one.outcome == Outcome::Planned)
+        });
+        self.carry_out_all(waiting.collect(), &knots).await?;
+        let mut edits: Vec<_> = plans.into_iter().map(|plan| plan.edit).collect();
+        edits.iter_mut().for_each(knots::sum_up);
         Ok(Some(edits).filter(|edits| !edits.is_empty()))
     }
 
-    async fn carry_out(&self, mut plan: Plan) -> Result<Edit, Error> {
-        if plan.edit.changes.is_empty() {
-            return Ok(plan.edit);
+    async fn carry_out_all(&mut self, mut plans: Vec<&mut Plan>, knots: &Knots) -> Result<(), Error> {
+        for round in plans.chunks_mut(self.writer.round()) {
+            self.writer.pace(round.len()).await;
+            try_join_all(round.iter_mut().map(|plan| self.carry_out(plan, knots))).await?;
         }
+        Ok(())
+    }
+
+    /// Compares a plan with the cluster, and writes its changes that are in no knot.
+    async fn carry_out(&self, plan: &mut Plan, knots: &Knots) -> Result<(), Error> {
         let (cluster, options) = (&self.writer.cluster, self.options);
         plan.edit.leave(&Conflict::LiftsRestriction, |change| {
             !options.lifts_restrictions && change.lifts()
@@ -157,15 +190,16 @@ impl Undo {
             });
         }
         for attempt in 1..=ATTEMPTS {
-            Box::pin(catch_up(cluster, &mut plan)).await?;
-            Box::pin(look_up(cluster, &mut plan.edit)).await?;
+            Box::pin(catch_up(cluster, plan)).await?;
+            Box::pin(look_up(cluster, &mut plan.edit, knots)).await?;
+            keep_tied(&mut plan.edit);
             keep_replacements(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
                 break;
             }
             plan.edit.leave(&Conflict::Meanwhile, |_| attempt == ATTEMPTS);
         }
-        Ok(plan.edit)
+        Ok(())
     }
 }
 
@@ -209,6 +243,15 @@ fn keep_deleted(edit: &mut Edit, why: &Conflict) {
     if edit.planned().any(|change| undeletes(change)) {
         edit.leave(why, undeletes);
         edit.leave(&Conflict::Deleted, |change| !change.bans());
+    }
+}
+
+/// Gives up a deletion while a knot stays. The purge would take one side of a transfer or a move.
+fn keep_tied(edit: &mut Edit) {
+    let stays = |change: &Change| change.knot.is_some() && matches!(change.outcome, Outcome::Left(_));
+    if edit.changes.iter().any(stays) {
+        let conflict = Conflict::Tied(edit.account.clone());
+        edit.leave(&conflict, |change| change.to == Some(Value::Pending));
     }
 }
 
@@ -377,14 +420,11 @@ async fn leave_touched(
 }
 
 /// Gives up identifiers that another account has now. A verified one might take them away from it.
-async fn look_up(cluster: &Cluster, edit: &mut Edit) -> Result<(), Error> {
+async fn look_up(cluster: &Cluster, edit: &mut Edit, knots: &Knots) -> Result<(), Error> {
     let own = edit.account.clone();
     for change in edit.planned() {
-        let had = identifiers(change.from.as_ref());
-        for new in identifiers(change.to.as_ref())
-            .iter()
-            .filter(|new| find(had, new).is_none())
-        {
+        let moved = change.knot.map_or(&[][..], |number| &knots[&number].freed);
+        for new in only_in(&change.to, &change.from).filter(|new| find(moved, new).is_none()) {
             let request = v1::LookupAccountRequest {
                 parent: cluster.realm.clone(),
                 identifier: Some(reference(new)),

@@ -1,6 +1,7 @@
 //! Carries out an edit with ordinary requests. So rules, roles, uniqueness, the feed and the audit
 //! log apply. Each request has an etag, and the requests of one account follow each other.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use crate::{Change, Conflict, Edit, Field, Outcome, Value};
 const ROUND: usize = 32;
 /// How often an account is read again because its etag has changed.
 pub(crate) const ATTEMPTS: usize = 8;
+/// The [`rank`] of a deletion. From here on, changes wait for the account's knots.
+const AFTER_KNOTS: u8 = 7;
 
 /// A realm of a running cluster.
 pub struct Cluster {
@@ -49,7 +52,7 @@ impl Cluster {
 pub struct Writer {
     pub(crate) cluster: Cluster,
     /// `None`: nothing is written.
-    context: Option<v1::RequestContext>,
+    pub(crate) context: Option<v1::RequestContext>,
     rate: NonZeroU32,
     next_round: Instant,
 }
@@ -78,18 +81,20 @@ impl Writer {
         }
     }
 
-    /// Sends the planned changes. `false`: the rest must be judged again, because the account has
-    /// changed, or a deletion, restriction or credential was refused.
+    /// Sends the planned changes that are in no knot. `false`: the rest must be judged again,
+    /// because the account has changed, or a deletion, restriction or credential was refused.
     pub(crate) async fn write(&self, edit: &mut Edit) -> Result<bool, ClientError> {
         if self.context.is_none() {
             return Ok(true);
         }
         let name = self.cluster.name(&edit.account);
         edit.changes.sort_by_key(rank);
+        let waits = edit.planned().any(|one| one.knot.is_some());
         let mut planned: Vec<_> = edit
             .changes
             .iter_mut()
-            .filter(|one| one.outcome == Outcome::Planned)
+            .filter(|one| one.outcome == Outcome::Planned && one.knot.is_none())
+            .filter(|one| !waits || rank(one) < AFTER_KNOTS)
             .collect();
         for changes in planned.chunk_by_mut(|one, next| is_updated(one) && is_updated(next)) {
             let (name, etag) = (name.clone(), edit.revision.to_string());
@@ -102,34 +107,19 @@ impl Writer {
                 Field::Item(place, _) => Box::pin(self.item(&name, place, first))
                     .await
                     .map(|()| edit.revision),
-                _ => {
-                    Box::pin(self.update(
-                        v1::Account {
-                            name,
-                            labels,
-                            ..Default::default()
-                        },
-                        etag,
-                        changes,
-                    ))
-                    .await
-                }
+                _ => Box::pin(self.update(name, etag, labels, changes)).await,
             };
             let outcome = match sent {
                 Ok(revision) => {
                     // A credential's own etag lets other changes of the account pass unseen.
                     edit.revision = revision.min(edit.revision + 1);
+                    changes.iter().for_each(|change| change.relabel(&mut edit.labels));
                     Outcome::Done
                 }
                 Err(error) if matches!(&*error.reason, "ETAG_MISMATCH" | "ACCOUNT_PURGED") => {
                     return Ok(false);
                 }
-                Err(error) if !is_refusal(&error) => return Err(error),
-                // The message might name a secret key.
-                Err(error) if first.field.is_secret() => {
-                    Outcome::Left(Conflict::Refused(error.reason.clone()))
-                }
-                Err(error) => Outcome::Left(Conflict::Refused(error.to_string())),
+                Err(error) => Outcome::Left(refusal(error, first.field.is_secret())?),
             };
             changes
                 .iter_mut()
@@ -148,38 +138,17 @@ impl Writer {
 
     async fn update(
         &self,
-        mut account: v1::Account,
+        name: String,
         etag: String,
+        labels: BTreeMap<String, String>,
         changes: &[&mut Change],
     ) -> Result<u64, ClientError> {
         let mut request = v1::UpdateAccountRequest {
             etag,
             context: self.context.clone(),
-            ..Default::default()
+            ..updating(labels, changes.iter().map(|change| &**change))
         };
-        let paths = &mut request.update_mask.get_or_insert_default().paths;
-        for change in changes {
-            match (&change.field, change.to.clone()) {
-                (Field::Attribute(name), Some(Value::Attribute(to))) => {
-                    drop(request.set_attributes.insert(name.clone(), to))
-                }
-                (Field::Attribute(name), _) => request.remove_attributes.push(name.clone()),
-                (Field::Label(name), Some(Value::Text(to))) => drop(account.labels.insert(name.clone(), to)),
-                (Field::Label(name), _) => drop(account.labels.remove(name)),
-                (Field::Text("display_name"), Some(Value::Text(to))) => account.display_name = to,
-                (Field::Text("locale"), Some(Value::Text(to))) => account.locale = to,
-                (Field::Text("time_zone"), Some(Value::Text(to))) => account.time_zone = to,
-                // The mask alone clears a text.
-                _ => {}
-            }
-            if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.group()) {
-                paths.push(change.field.group());
-            }
-        }
-        if !paths.iter().any(|path| path == "labels") {
-            account.labels.clear();
-        }
-        request.account = Some(account);
+        request.account.get_or_insert_default().name = name;
         request
             .read_mask
             .get_or_insert_default()
@@ -214,29 +183,9 @@ impl Writer {
     }
 
     async fn identifiers(&self, name: String, etag: String, change: &Change) -> Result<u64, ClientError> {
-        use v1::identifier_change::Change::{Add, Remove, Replace};
-        let (from, to) = (identifiers(change.from.as_ref()), identifiers(change.to.as_ref()));
-        let removed = from
-            .iter()
-            .filter(|old| find(to, old).is_none())
-            .map(|old| Remove(reference(old)));
-        let set = to
-            .iter()
-            .filter(|new| !from.contains(new))
-            .map(|new| match find(from, new) {
-                None => Add(new.clone()),
-                Some(old) => Replace(v1::IdentifierReplacement {
-                    old_identifier: Some(reference(old)),
-                    new_identifier: Some(new.clone()),
-                }),
-            });
-        let changes = removed
-            .chain(set)
-            .map(|change| v1::IdentifierChange { change: Some(change) })
-            .collect();
         let request = v1::ChangeIdentifiersRequest {
             name,
-            changes,
+            changes: identifier_changes(change, &[]),
             etag,
             context: self.context.clone(),
             ..Default::default()
@@ -358,8 +307,82 @@ impl Writer {
     }
 }
 
+/// The request for these changes of an account with these labels, without its name and etag.
+pub(crate) fn updating<'c>(
+    labels: BTreeMap<String, String>,
+    changes: impl Iterator<Item = &'c Change>,
+) -> v1::UpdateAccountRequest {
+    let mut request = v1::UpdateAccountRequest::default();
+    let mut account = v1::Account {
+        labels,
+        ..Default::default()
+    };
+    let paths = &mut request.update_mask.get_or_insert_default().paths;
+    for change in changes {
+        change.relabel(&mut account.labels);
+        match (&change.field, change.to.clone()) {
+            (Field::Attribute(name), Some(Value::Attribute(to))) => {
+                drop(request.set_attributes.insert(name.clone(), to))
+            }
+            (Field::Attribute(name), _) => request.remove_attributes.push(name.clone()),
+            (Field::Text("display_name"), Some(Value::Text(to))) => account.display_name = to,
+            (Field::Text("locale"), Some(Value::Text(to))) => account.locale = to,
+            (Field::Text("time_zone"), Some(Value::Text(to))) => account.time_zone = to,
+            // The mask alone clears a text.
+            _ => {}
+        }
+        if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.group()) {
+            paths.push(change.field.group());
+        }
+    }
+    if !paths.iter().any(|path| path == "labels") {
+        account.labels.clear();
+    }
+    request.account = Some(account);
+    request
+}
+
+/// What makes a change of identifiers. `moved` has those that come from other accounts, and the
+/// names of these.
+pub(crate) fn identifier_changes(
+    change: &Change,
+    moved: &[(&v1::Identifier, String)],
+) -> Vec<v1::IdentifierChange> {
+    use v1::identifier_change::Change::{Add, Move, Remove, Replace};
+    let (from, to) = (identifiers(change.from.as_ref()), identifiers(change.to.as_ref()));
+    let giver = |new| {
+        moved
+            .iter()
+            .find(|(one, _)| is_one(one, new))
+            .map(|(_, name)| name.clone())
+    };
+    // A move cannot mark the primary one. The first that is not marked otherwise becomes it.
+    let moves_primary = to.iter().any(|new| new.primary() && giver(new).is_some());
+    let mut set: Vec<_> = to
+        .iter()
+        .filter(|new| moves_primary || !from.contains(new))
+        .collect();
+    set.sort_by_key(|new| !(moves_primary && new.primary()));
+    let set = set.into_iter().map(|new| match (find(from, new), giver(new)) {
+        (None, None) => Add(new.clone()),
+        (None, Some(from_account)) => Move(v1::IdentifierMove {
+            identifier: Some(reference(new)),
+            from_account,
+        }),
+        (Some(old), _) => Replace(v1::IdentifierReplacement {
+            old_identifier: Some(reference(old)),
+            new_identifier: Some(new.clone()),
+        }),
+    });
+    let removed = only_in(&change.from, &change.to).map(|old| Remove(reference(old)));
+    let changes = removed.chain(set);
+    changes
+        .map(|change| v1::IdentifierChange { change: Some(change) })
+        .collect()
+}
+
 /// Whether UpdateAccount makes this change.
-fn is_updated(change: &Change) -> bool {
+pub(crate) fn is_updated(change: &Change) -> bool {
     matches!(
         change.field,
         Field::Text(_) | Field::Attribute(_) | Field::Label(_)
@@ -370,6 +393,8 @@ fn is_updated(change: &Change) -> bool {
 /// account is added first and removed last. Only the restrictions of a deleted account can change.
 fn rank(change: &Change) -> u8 {
     match (&change.field, &change.to) {
+        // The steps of a field must keep their order.
+        _ if change.knot.is_some() => u8::MAX,
         _ if change.bans() => 0,
         (Field::Deletion, None) => 1,
         // A password must not work without its second factor.
@@ -377,19 +402,27 @@ fn rank(change: &Change) -> u8 {
         _ if is_updated(change) => 3,
         (Field::Identifiers(_) | Field::Item(..), None) => 4,
         (Field::Credential(_), None) => 6,
-        (Field::Deletion, Some(_)) => 7,
-        (Field::Restriction(_), _) => 8,
+        (Field::Deletion, Some(_)) => AFTER_KNOTS,
+        (Field::Restriction(_), _) => AFTER_KNOTS + 1,
         _ => 5,
     }
 }
 
-/// Whether the cluster has said no to this one change, so that the others can go on.
-fn is_refusal(error: &ClientError) -> bool {
+/// The conflict, if the cluster has said no to this one request, so that the others can go on.
+pub(crate) fn refusal(error: ClientError, has_secret: bool) -> Result<Conflict, ClientError> {
     let is_general = matches!(
         error.code,
         Code::PermissionDenied | Code::Unauthenticated | Code::Internal
     );
-    error.had_no_effect() && !error.is_retryable() && !error.reason.is_empty() && !is_general
+    if !error.had_no_effect() || error.is_retryable() || error.reason.is_empty() || is_general {
+        return Err(error);
+    }
+    // The message might name a secret key.
+    Ok(Conflict::Refused(if has_secret {
+        error.reason.clone()
+    } else {
+        error.to_string()
+    }))
 }
 
 pub(crate) fn identifiers(value: Option<&Value>) -> &[v1::Identifier] {
@@ -400,8 +433,21 @@ pub(crate) fn identifiers(value: Option<&Value>) -> &[v1::Identifier] {
 }
 
 pub(crate) fn find<'i>(all: &'i [v1::Identifier], one: &v1::Identifier) -> Option<&'i v1::Identifier> {
-    all.iter()
-        .find(|other| other.issuer == one.issuer && other.canonical_value == one.canonical_value)
+    all.iter().find(|other| is_one(one, other))
+}
+
+/// Whether two entries are the same identifier.
+pub(crate) fn is_one(one: &v1::Identifier, other: &v1::Identifier) -> bool {
+    (one.kind, &one.issuer, &one.canonical_value) == (other.kind, &other.issuer, &other.canonical_value)
+}
+
+/// The identifiers of the first value that the second lacks.
+pub(crate) fn only_in<'v>(
+    has: &'v Option<Value>,
+    lacks: &'v Option<Value>,
+) -> impl Iterator<Item = &'v v1::Identifier> {
+    let all = identifiers(has.as_ref()).iter();
+    all.filter(|one| find(identifiers(lacks.as_ref()), one).is_none())
 }
 
 pub(crate) fn reference(identifier: &v1::Identifier) -> v1::IdentifierReference {

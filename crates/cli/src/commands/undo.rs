@@ -16,8 +16,9 @@ use crate::terminal::exit::Failure;
 /// Take back what a job has changed, and keep everything else.
 ///
 /// It finds the job's changes and the earlier values in the scheduled backups. A field that someone
-/// else has changed since stays as it is, and is listed. The exit code is then 7. To continue an
-/// interrupted undo, run the same command again.
+/// else has changed since stays as it is, and is listed. The exit code is then 7. A transaction or
+/// the move of an identifier goes back whole, or all its parts stay. To continue an interrupted
+/// undo, run the same command again.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("job").required(true).multiple(true))]
 pub(crate) struct Undo {

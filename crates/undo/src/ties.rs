@@ -1,0 +1,246 @@
+//! Finds the changes of a job that may only go back together.
+//!
+//! Two things tie changes. One is a request that has changed several accounts, or an item and
+//! anything else. Its events have the same stamp. The other is a *handover*: the job takes an
+//! identifier or a unique key from one account and gives it to another, perhaps in two requests.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+
+use holdfast_accounts::{ChangeKind, ItemKey, Outcome};
+use holdfast_machine::{SequencedRow, envelope};
+use holdfast_storage::schema::{account, item, request};
+use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
+
+use crate::archive::Archive;
+use crate::blame::{is_own, names};
+use crate::survey::{Event, Survey, Wanted};
+use crate::timeline::Timeline;
+use crate::trails::{Trails, item_in, split_key};
+use crate::write::only_in;
+use crate::{Change, Conflict, Error, Field, Job};
+
+/// What changes have in common if they go back together.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Tie {
+    Request(Stamp),
+    Handover(usize),
+}
+
+/// An account gets or loses an identifier or a unique key. In this order, a loss comes directly
+/// before the gain that follows it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Turn {
+    /// A hash, to save memory. A collision only ties changes in vain.
+    claim: u64,
+    index: u64,
+    is_gain: bool,
+}
+
+/// The ties of a job.
+#[derive(Default)]
+pub(crate) struct Ties {
+    /// Each request that ties changes, and why it cannot go back if that is known already.
+    requests: HashMap<Stamp, Option<Box<Conflict>>>,
+    /// The accounts in which such a request may have changed a collection without a feed.
+    silent_parts: HashMap<AccountId, String>,
+    handovers: HashMap<Turn, usize>,
+    hasher: RandomState,
+    /// Whether an account may have lost an identifier.
+    has_lost_identifier: bool,
+    /// The collections in which an account has lost an item.
+    lost_in: HashSet<String>,
+}
+
+impl Ties {
+    /// Notes the job's requests in one log entry. `events` are all those of the realm.
+    pub(crate) fn note(
+        &mut self,
+        (realm, job): (&Realm, &Job),
+        events: &[Event],
+        rows: &[SequencedRow],
+        wanted: &mut Wanted,
+    ) -> Result<(), Error> {
+        let silent = Silent::of(realm, events, rows)?;
+        for request in events.chunk_by(|one, next| one.stamp == next.stamp) {
+            let (own, others): (Vec<_>, Vec<_>) = request.iter().partition(|event| is_own(job, event));
+            for event in own.iter().map(|event| &event.value) {
+                self.has_lost_identifier |=
+                    event.kind != ChangeKind::Created && !event.identifier_kinds.is_empty();
+                let lost = event.items.iter().filter(|item| item.deleted);
+                self.lost_in
+                    .extend(lost.map(|item| item.place.collection.clone()));
+            }
+            // Expiries have no request id, and each of their items stands alone.
+            let Some(first) = own.first().filter(|event| event.value.request_id.is_some()) else {
+                continue;
+            };
+            let unseen = silent.items_of(request);
+            self.silent_parts.extend(unseen.iter().cloned());
+            let conflict = match others.first() {
+                Some(other) => Some(Conflict::NotSelected(other.value.account.to_string())),
+                None => unseen.first().map(|item| Conflict::NoFeed(item.1.clone())),
+            };
+            if conflict.is_some() || request.len() > 1 || first.value.items.len() > 1 {
+                self.requests.insert(first.stamp, conflict.map(Box::new));
+                let keys: Vec<_> = own
+                    .iter()
+                    .map(|one| account::key(realm, &one.value.account))
+                    .collect();
+                for pair in keys.windows(2) {
+                    wanted.join(wanted.member(&pair[0]), wanted.member(&pair[1]));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The tie of an event's request, if it has one, and why that request cannot go back.
+    pub(crate) fn of_event(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
+        let conflict = self.requests.get(&event.stamp)?;
+        Some((Tie::Request(event.stamp), conflict.as_deref()))
+    }
+
+    /// Why an account must not be deleted: it may have one side of a transfer that stays.
+    pub(crate) fn silent_part(&self, account: &AccountId) -> Option<Conflict> {
+        self.silent_parts.get(account).cloned().map(Conflict::NoFeed)
+    }
+
+    /// The handovers to which a change of the job belongs.
+    pub(crate) fn of_change(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Tie> {
+        let turns = self.turns(realm, index, change, now);
+        let known = turns.iter().filter_map(|turn| self.handovers.get(turn));
+        known.copied().map(Tie::Handover).collect()
+    }
+
+    fn turns(&self, realm: &Realm, index: u64, change: &Change, now: Millis) -> Vec<Turn> {
+        let (from, to) = (&change.from, &change.to);
+        let turn = |claim, is_gain| Turn {
+            claim,
+            index,
+            is_gain,
+        };
+        if let Field::Item(place, _) = &change.field {
+            let [had, has] = [from, to].map(|value| value.as_ref().is_some_and(|one| one.lasts(now)));
+            let is_turn = had != has && is_unique(realm, &place.collection);
+            return Vec::from_iter(is_turn.then(|| turn(self.hasher.hash_one(place), has)));
+        }
+        let mut turns = Vec::new();
+        for (has, lacks, is_gain) in [(from, to, false), (to, from, true)] {
+            for one in only_in(has, lacks) {
+                let claim = self
+                    .hasher
+                    .hash_one((one.kind, &one.issuer, &one.canonical_value));
+                turns.push(turn(claim, is_gain));
+            }
+        }
+        turns
+    }
+}
+
+fn is_unique(realm: &Realm, collection: &str) -> bool {
+    let rules = realm.config.collections.get(collection);
+    rules.is_some_and(|rules| rules.unique_keys)
+}
+
+/// Finds the handovers. Events do not have identifiers, so this reads the rows of all accounts.
+pub(crate) async fn find_handovers(
+    archive: &mut Archive,
+    survey: &mut Survey,
+    (job, now): (&Job, Millis),
+    memory_bytes: usize,
+) -> Result<(), Error> {
+    let (realm, ties) = (&survey.realm.value, &survey.ties);
+    let has_lost = ties.has_lost_identifier || ties.lost_in.iter().any(|name| is_unique(realm, name));
+    let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.count() > 1).then(Vec::new));
+    while let Some(first) = from {
+        let mut trails = Trails::read(archive, survey, first, memory_bytes).await?;
+        while let Some(trail) = trails.pop() {
+            let (member, mut timeline) = (survey.wanted.member(&trail.0), Timeline::new(survey, trail)?);
+            while let Some(entry) = timeline.next_entry()? {
+                let own: Vec<_> = entry.events.iter().filter(|event| is_own(job, event)).collect();
+                for change in &entry.changes {
+                    if own.iter().any(|event| names(event, &change.field)) {
+                        let found = ties.turns(realm, entry.index, change, now);
+                        turns.extend(found.into_iter().map(|turn| (turn, member)));
+                    }
+                }
+            }
+            // Open connections must answer their pings.
+            tokio::task::yield_now().await;
+        }
+        from = trails.rest;
+    }
+    turns.sort_unstable();
+    for (number, pair) in turns.windows(2).enumerate() {
+        let ((loss, loser), (gain, gainer)) = (pair[0], pair[1]);
+        if loss.claim == gain.claim && !loss.is_gain && gain.is_gain && loser != gainer {
+            survey.ties.handovers.extend([(loss, number), (gain, number)]);
+            survey.wanted.join(loser, gainer);
+        }
+    }
+    Ok(())
+}
+
+/// What a log entry has done to items without an event, because their collection had no feed.
+#[derive(Default)]
+struct Silent {
+    /// The account, the collection and the stamp of each such item. A deletion has no stamp.
+    items: Vec<(AccountId, String, Option<Stamp>)>,
+    /// The number of accounts in each request about items.
+    parties: HashMap<Stamp, usize>,
+}
+
+impl Silent {
+    fn of(realm: &Realm, events: &[Event], rows: &[SequencedRow]) -> Result<Self, Error> {
+        let (mut silent, mut named) = (Silent::default(), HashSet::new());
+        for event in events.iter().map(|event| &event.value) {
+            let keys = event
+                .items
+                .iter()
+                .map(|one| ItemKey::new(&event.account, &one.place));
+            named.extend(keys.map(|key| item::key(realm, &key)));
+        }
+        let open = |value| envelope::decode(value).map_err(Error::damaged);
+        for (_, key, value) in rows.iter().filter(|row| row.0 == Family::Activity) {
+            let Some((owner, suffix)) = split_key(key) else {
+                continue;
+            };
+            let Some(place) = item_in(suffix).filter(|place| !place.is_internal()) else {
+                continue;
+            };
+            let owner = account::decode_key(owner)?;
+            if owner.realm == realm.number && !named.contains(key) {
+                let stamp = value.as_ref().map(open).transpose()?.map(|row| row.stamp);
+                silent.items.push((owner.id, place.collection, stamp));
+            }
+        }
+        let records = rows
+            .iter()
+            .filter(|row| row.0 == Family::Request && !silent.items.is_empty());
+        for value in records.filter_map(|row| row.2.as_ref()) {
+            let row = open(value)?;
+            if let Outcome::Transacted { items, .. } = request::decode(row.body)?.outcome {
+                silent.parties.insert(row.stamp, items.parts.len());
+            }
+        }
+        Ok(silent)
+    }
+
+    /// The accounts and collections that the request with these events may have changed silently.
+    /// An entry has only the last version of a row, so a later stamp does not rule that out.
+    fn items_of(&self, events: &[Event]) -> Vec<(AccountId, String)> {
+        let stamp = events[0].stamp;
+        let Some(parties) = self.parties.get(&stamp) else {
+            return Vec::new();
+        };
+        let known: HashSet<_> = events.iter().map(|event| &event.value.account).collect();
+        let found = self.items.iter().filter(|(account, _, written)| {
+            written.is_none_or(|written| written >= stamp)
+                && (*parties > known.len() || known.contains(account))
+        });
+        found
+            .map(|(account, collection, _)| (account.clone(), collection.clone()))
+            .collect()
+    }
+}

@@ -1,0 +1,171 @@
+//! Takes knots back, newest first. A knot waits for the later steps of its fields, and stays if one
+//! of those stays. This is Kahn's topological sort.
+
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+use futures::future::try_join_all;
+use holdfast_types::Realm;
+
+use crate::blame::Plan;
+use crate::knots::Knots;
+use crate::reversal::{Party, Reversal};
+use crate::{Conflict, Error, Outcome, Value, Writer};
+
+/// The positions of a knot's changes, by the position of their plan.
+type Members = BTreeMap<usize, Vec<usize>>;
+
+struct Unwinding<'u> {
+    plans: &'u mut [Plan],
+    knots: &'u Knots,
+    /// The knots that have no outcome yet, and for how many later steps each waits.
+    open: BTreeMap<u64, (Members, usize)>,
+    /// The log indexes and numbers of those that wait for none.
+    ready: BinaryHeap<(u64, u64)>,
+}
+
+/// Gives each tied change its outcome. In a dry run, those that could go back stay planned.
+pub(crate) async fn unwind(
+    writer: &mut Writer,
+    realm: &Realm,
+    plans: &mut [Plan],
+    knots: &Knots,
+) -> Result<(), Error> {
+    let mut run = Unwinding::new(plans, knots);
+    while !run.ready.is_empty() {
+        let (round, accounts) = run.next_round(writer, realm);
+        writer.pace(accounts).await;
+        let (numbers, reversals): (Vec<_>, Vec<_>) = round.into_iter().unzip();
+        let sent = reversals
+            .into_iter()
+            .map(|reversal| Box::pin(reversal.send(writer)));
+        for (number, (outcome, etags)) in numbers.into_iter().zip(try_join_all(sent).await?) {
+            run.finish(number, &outcome, &etags);
+        }
+    }
+    let circle = Conflict::NotAtomic("the job's requests depend on each other in a circle");
+    while let Some(number) = run.open.keys().next().copied() {
+        let conflict = run.obstacle(number).unwrap_or_else(|| circle.clone());
+        run.finish(number, &Outcome::Left(conflict), &BTreeMap::new());
+    }
+    Ok(())
+}
+
+/// Whether the change at this position is the next older step of the one before it.
+fn follows(plan: &Plan, at: usize) -> bool {
+    let (newer, older) = (
+        at.checked_sub(1).map(|at| &plan.edit.changes[at]),
+        plan.edit.changes.get(at),
+    );
+    newer.zip(older).is_some_and(|(newer, older)| {
+        older.outcome == Outcome::Planned && older.knot.is_some() && older.field == newer.field
+    })
+}
+
+impl<'u> Unwinding<'u> {
+    fn new(plans: &'u mut [Plan], knots: &'u Knots) -> Self {
+        let mut open = BTreeMap::<u64, (Members, usize)>::new();
+        for (position, plan) in plans.iter().enumerate() {
+            for (at, change) in plan.edit.changes.iter().enumerate() {
+                if let Some(number) = change.knot {
+                    let (members, waits) = open.entry(number).or_default();
+                    members.entry(position).or_default().push(at);
+                    *waits += usize::from(follows(plan, at));
+                }
+            }
+        }
+        let ready = open.iter().filter(|(_, (_, waits))| *waits == 0);
+        Unwinding {
+            ready: ready.map(|(number, _)| (knots[number].index, *number)).collect(),
+            plans,
+            knots,
+            open,
+        }
+    }
+
+    /// The next requests, and the number of their accounts. No two have the same account, because
+    /// each needs the etag that the one before leaves.
+    fn next_round(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, Reversal)>, usize) {
+        let (mut round, mut busy) = (Vec::new(), BTreeSet::new());
+        while let Some((_, number)) = self.ready.peek().copied()
+            && busy.len() < writer.round()
+            && self.knots[&number].plans.is_disjoint(&busy)
+        {
+            self.ready.pop();
+            match self.reversal(number, writer, realm) {
+                Ok(reversal) => {
+                    busy.extend(&self.knots[&number].plans);
+                    round.push((number, reversal));
+                }
+                Err(conflict) => self.finish(number, &Outcome::Left(conflict), &BTreeMap::new()),
+            }
+        }
+        (round, busy.len())
+    }
+
+    fn reversal(&self, number: u64, writer: &Writer, realm: &Realm) -> Result<Reversal, Conflict> {
+        if let Some(conflict) = self.obstacle(number) {
+            return Err(conflict);
+        }
+        let mut parties = Vec::new();
+        for (plan, positions) in &self.open[&number].0 {
+            let edit = &self.plans[*plan].edit;
+            let changes = positions.iter().map(|at| &edit.changes[*at]).collect();
+            parties.push(Party { edit, changes });
+        }
+        Reversal::new(&writer.cluster, realm, &parties).map_err(Conflict::NotAtomic)
+    }
+
+    /// Why the planned changes of a knot must stay.
+    fn obstacle(&self, number: u64) -> Option<Conflict> {
+        let (knot, members) = (&self.knots[&number], &self.open[&number].0);
+        let in_plan = |plan: &usize| {
+            let (account, changes) = (&self.plans[*plan].edit.account, &self.plans[*plan].edit.changes);
+            // An account that was purged or merged has lost all its changes.
+            let Some(positions) = members.get(plan) else {
+                return Some(Conflict::Tied(account.clone()));
+            };
+            positions.iter().find_map(|at| {
+                let newer = follows(&self.plans[*plan], *at).then(|| &changes[at - 1]);
+                match &newer.unwrap_or(&changes[*at]).outcome {
+                    Outcome::Left(first @ Conflict::Tied(_)) => Some(first.clone()),
+                    Outcome::Left(_) => Some(Conflict::Tied(account.clone())),
+                    Outcome::Planned | Outcome::Done => None,
+                }
+            })
+        };
+        knot.conflict
+            .clone()
+            .or_else(|| knot.plans.iter().find_map(in_plan))
+    }
+
+    /// Notes the outcome of a knot. `etags` has those of the items that it wrote, by account.
+    fn finish(&mut self, number: u64, outcome: &Outcome, etags: &BTreeMap<String, u64>) {
+        let (members, _) = self.open.remove(&number).unwrap_or_default();
+        for (plan, positions) in members {
+            let plan = &mut self.plans[plan];
+            let etag = etags.get(&plan.edit.account);
+            if *outcome == Outcome::Done {
+                plan.edit.note_written(&positions);
+            }
+            for at in positions {
+                if plan.edit.changes[at].outcome == Outcome::Planned {
+                    plan.edit.changes[at].outcome = outcome.clone();
+                }
+                if !follows(plan, at + 1) {
+                    continue;
+                }
+                let older = &mut plan.edit.changes[at + 1];
+                if let (Some(Value::Item(item)), Some(etag)) = (&mut older.from, etag) {
+                    item.revision = *etag;
+                }
+                if let Some(next) = older.knot
+                    && let Some((_, waits)) = self.open.get_mut(&next)
+                {
+                    *waits -= 1;
+                    self.ready
+                        .extend((*waits == 0).then(|| (self.knots[&next].index, next)));
+                }
+            }
+        }
+    }
+}
