@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::kinds::stage_with;
 use super::transfers::{leaves, transact};
-use super::{Stage, call};
+use super::{Stage, call, conflicts};
 
 /// The names in each account's addresses. The primary one has a `*`, and a verified one a `!`.
 async fn addresses(stage: &Stage, accounts: &[&str]) -> Vec<String> {
@@ -74,7 +74,7 @@ async fn moved_and_swapped_identifiers_go_back() {
 #[tokio::test]
 async fn an_identifier_that_cannot_move_back_stays_with_its_account() {
     let accounts = [
-        "a1", "a2", "b1", "b2", "c1", "c2", "d1", "d2", "e1", "e2", "f1", "g1", "g2", "g3",
+        "a1", "a2", "b1", "b2", "c1", "c2", "e1", "e2", "f1", "g1", "g2", "g3",
     ];
     let mut stage = stage_with(&[&accounts[..], &["f2"]].concat()).await;
     stage
@@ -84,10 +84,6 @@ async fn an_identifier_that_cannot_move_back_stays_with_its_account() {
     let job = "account identifiers a1 --move email=a2@ a2
         account identifiers b1 --move email=b2@ b2 --remove email=b1@
         account identifiers c1 --add email=c2@ --verify email=c2@
-        account identifiers d1 --remove email=d1@
-        account identifiers d2 --remove email=d2@
-        account identifiers d1 --add email=d2@
-        account identifiers d2 --add email=d1@
         account identifiers e2 --remove email=e2@
         account identifiers e1 --add email=e2@
         account identifiers f1 --move email=f2@ f2
@@ -104,7 +100,7 @@ async fn an_identifier_that_cannot_move_back_stays_with_its_account() {
             "a2" => "CHANGED",
             "e2" => "DELETED",
             "a1" | "e1" | "f1" | "g1" | "g3" => "TIED",
-            "d1" | "d2" | "g2" | "b1" | "b2" | "c1" | "c2" => "NOT_ATOMIC",
+            "g2" | "b1" | "b2" | "c1" | "c2" => "NOT_ATOMIC",
             _ => unreachable!(),
         };
         [id, "identifiers.email", conflict]
@@ -112,6 +108,23 @@ async fn an_identifier_that_cannot_move_back_stays_with_its_account() {
     left.sort_unstable();
     leaves(&stage, "UNDO --by-actor job", &left).await;
     assert_eq!(addresses(&stage, &accounts).await, damaged);
+}
+
+#[tokio::test]
+async fn a_swap_that_no_move_can_take_back_stays() {
+    let mut stage = stage_with(&["ada", "bob"]).await;
+    stage.ok("realm update --quarantine 0s").await;
+    stage.back_up().await;
+    let job = "account identifiers ada --remove email=ada@
+        account identifiers bob --remove email=bob@
+        account identifiers ada --add email=bob@
+        account identifiers bob --add email=ada@";
+    run(&stage, "--actor job", job).await;
+    let output = stage.ends(7, "UNDO --by-actor job --apply").await.stdout;
+    let listed: Vec<_> = conflicts(&output).into_iter().map(|[id, ..]| id).collect();
+    assert_eq!(listed, ["ada", "bob"]);
+    assert!(output.contains("in a circle"), "{output}");
+    assert_eq!(addresses(&stage, &["ada", "bob"]).await, ["bob*", "ada*"]);
 }
 
 /// The part of a transaction in which an account loses one seat, and gets another.

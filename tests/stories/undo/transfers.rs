@@ -132,7 +132,7 @@ async fn a_transfer_stays_whole_if_one_side_is_not_seen() {
     let left = [
         ["ada", "items.credit/balance", "NO_FEED"],
         ["bob", "items.credit/balance", "NO_FEED"],
-        ["new", "deletion", "NO_FEED"],
+        ["new", "deletion", "USED"],
     ];
     leaves(&stage, &undo, &left).await;
     assert_eq!(
