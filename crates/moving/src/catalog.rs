@@ -71,37 +71,15 @@ fn texts(rows: &[Row]) -> Vec<String> {
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-/// Runs a query about `listed`: the tables of the settings, and their columns for the user.
-async fn ask_columns(db: &Client, settings: &Settings, query: &str) -> Attempt<Vec<String>> {
-    let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
-    let sql = format!(
-        "WITH listed (id, name, key) AS (
-             SELECT attrelid, attname, ARRAY[attnum] FROM unnest($1::text[], $2::text[]) s (tab, col)
-             JOIN pg_attribute ON attrelid = to_regclass(tab) AND attname = col
-         ) {query}"
-    );
-    Ok(texts(&db.query(&sql, &[&tables, &columns]).await?))
-}
-
-/// One sentence for each table that the view reads, but the settings lack, and for each whose
-/// foreign key shows that they name the wrong column.
+/// One sentence for each table that the view reads, but the settings lack.
 pub(crate) async fn unlisted(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
                  FROM read WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)";
-    let mut all = texts(&ask(db, settings, true, query).await?);
-    let query = ", links AS (
-            SELECT child.id, child.name, confrelid, conkey = child.key AS is_listed FROM pg_constraint
-            JOIN listed child ON conrelid = child.id
-            JOIN listed parent ON confrelid = parent.id AND confkey = parent.key AND conrelid <> confrelid
-        )
-        SELECT DISTINCT format('[tables] names %I for %s, but another column refers to the user', name, id::regclass)
-        FROM links l WHERE NOT EXISTS (SELECT FROM links WHERE is_listed AND l.id IN (id, confrelid))";
-    all.extend(ask_columns(db, settings, query).await?);
-    Ok(all)
+    Ok(texts(&ask(db, settings, true, query).await?))
 }
 
-/// One sentence for each table whose triggers are missing, disabled, or made for another column.
+/// One sentence for each table whose triggers are missing or disabled.
 pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT format('a trigger of %s is missing or disabled; run the SQL of `holdfast move setup` again',
@@ -109,13 +87,78 @@ pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<S
                  FROM watched WHERE 3 <> (
                      SELECT count(*) FROM pg_trigger WHERE tgrelid = id AND (tgname = 'holdfast_fence'
                          OR tgname IN ('holdfast_queue', 'holdfast_truncate') AND tgenabled = 'A'))";
-    let mut all = texts(&ask(db, settings, false, query).await?);
+    Ok(texts(&ask(db, settings, false, query).await?))
+}
+
+/// One sentence for each table whose trigger was made for another column.
+pub(crate) async fn miswatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
-        SELECT format('the trigger of %s reads another column; run the SQL of `holdfast move setup` again', id::regclass)
-        FROM listed JOIN pg_trigger ON tgrelid = id AND tgname = 'holdfast_queue' JOIN pg_proc p ON p.oid = tgfoid
-        WHERE strpos(prosrc, format('(OLD.%I::text)', name)) = 0";
-    all.extend(ask_columns(db, settings, query).await?);
-    Ok(all)
+        SELECT format('the trigger of %s reads another column than %I', tgrelid::regclass, col)
+        FROM unnest($1::text[], $2::text[]) s (tab, col)
+        JOIN pg_trigger ON tgrelid = to_regclass(tab) AND tgname = 'holdfast_queue' JOIN pg_proc p ON p.oid = tgfoid
+        WHERE col <> '' AND strpos(prosrc, format('(OLD.%I::text)', col)) = 0";
+    Ok(texts(&db.query(query, &[&tables, &columns]).await?))
+}
+
+/// A column of a table, with quoted names. That of a partition counts as its listed table's.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Named {
+    pub(crate) table: String,
+    pub(crate) name: String,
+    /// Whether the settings name it as the user's ID.
+    pub(crate) is_listed: bool,
+}
+
+/// What shows which columns have the same values. A column is its table's OID and its number.
+pub(crate) struct Schema {
+    pub(crate) view: u32,
+    /// The stored queries of the view and of those that it reads.
+    pub(crate) queries: Vec<(u32, String)>,
+    /// The operators `=`.
+    pub(crate) equalities: Vec<u32>,
+    /// Those of all tables that are read or listed.
+    pub(crate) columns: BTreeMap<(u32, u32), Named>,
+    pub(crate) foreign_keys: Vec<((u32, u32), (u32, u32))>,
+}
+
+pub(crate) async fn schema(db: &Client, settings: &Settings) -> Attempt<Schema> {
+    let query = "SELECT $1::text::regclass::oid, ARRAY(SELECT oid FROM pg_operator WHERE oprname = '=')";
+    let first = db.query_one(query, &[&settings.view]).await?;
+    let query = "SELECT ev_class, ev_action::text FROM read JOIN pg_rewrite ON ev_class = read.oid
+                 WHERE relkind = 'v' AND ev_type = '1'";
+    let queries = ask(db, settings, false, query).await?;
+    let query = format!(
+        "{RELATIONS}, listed (id, root, col, depth) AS (
+             SELECT to_regclass(tab)::oid, to_regclass(tab)::oid, col, 0 FROM unnest($2::text[], $3::text[]) s (tab, col)
+             UNION ALL SELECT inhrelid, root, col, depth + 1 FROM listed JOIN pg_inherits ON inhparent = id
+         )
+         SELECT DISTINCT ON (attrelid, attnum) attrelid, attnum::int::oid, coalesce(root, attrelid)::regclass::text,
+                quote_ident(attname), (attname = col) IS TRUE
+         FROM pg_attribute LEFT JOIN listed ON id = attrelid
+         WHERE attnum > 0 AND attrelid = ANY (ARRAY(SELECT oid FROM read UNION SELECT root FROM listed))
+         ORDER BY attrelid, attnum, depth"
+    );
+    let (tables, names): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
+    let columns = db.query(&query, &[&settings.view, &tables, &names]).await?;
+    let query = "SELECT conrelid, child::int::oid, confrelid, parent::int::oid
+                 FROM pg_constraint, unnest(conkey, confkey) k (child, parent)
+                 WHERE contype = 'f' AND conrelid = ANY ($1)";
+    let tables: Vec<u32> = columns.iter().map(|row| row.get(0)).collect();
+    let keys = db.query(query, &[&tables]).await?;
+    let column = |row: &Row, at: usize| (row.get(at), row.get(at + 1));
+    let named = |row: &Row| Named {
+        table: row.get(2),
+        name: row.get(3),
+        is_listed: row.get(4),
+    };
+    Ok(Schema {
+        view: first.get(0),
+        equalities: first.get(1),
+        queries: queries.iter().map(|row| (row.get(0), row.get(1))).collect(),
+        columns: columns.iter().map(|row| (column(row, 0), named(row))).collect(),
+        foreign_keys: keys.iter().map(|row| (column(row, 0), column(row, 2))).collect(),
+    })
 }
 
 /// One sentence for each other table that refers to the users.

@@ -15,6 +15,7 @@ use serde::Serialize;
 use tokio_postgres::Client;
 
 use self::collisions::Collisions;
+use crate::ids::Verdict;
 use crate::importer::Importer;
 use crate::put_back::PutBack;
 use crate::session::Session;
@@ -91,10 +92,16 @@ impl Move {
                 self.draft_mapping(&db).await?;
                 checked.new_mapping = Some(settings.mapping.clone());
             }
-            let session = self.session(&db).await?;
+            let session = self.unchecked_session(&db).await?;
+            let mut ids = Verdict::of(&db, settings, session.view.id_at).await?;
+            checked.warnings.append(&mut ids.doubts);
             checked.obstacles = catalog::unlisted(&db, settings).await?;
+            checked
+                .obstacles
+                .extend(catalog::miswatched(&db, settings).await?);
             checked.obstacles.extend(catalog::unseen_standbys(&db).await?);
             let needs = [
+                ids.require_no_fault(),
                 realm::require_grace(&self.get_realm().await?),
                 session.require_ids().await,
                 PutBack::prepare(&db, settings).await.map(drop),

@@ -27,6 +27,7 @@
 mod catalog;
 mod check;
 mod force;
+mod ids;
 mod importer;
 mod problems;
 mod put_back;

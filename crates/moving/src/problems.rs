@@ -21,13 +21,14 @@ pub(crate) const COLLISION: &str = "collision";
 pub(crate) const UNREADABLE: &str = "unreadable";
 const INCOMPLETE: &str = "incomplete";
 const DIFFERS: &str = "differs";
+const STRAY: &str = "stray";
 
 /// Why an account is not equal to its row.
 #[derive(Debug, Clone, Serialize)]
 pub struct Problem {
     /// The ID in the source.
     pub user_id: String,
-    /// `collision`, `unreadable`, `incomplete` or `differs`.
+    /// `collision`, `unreadable`, `incomplete`, `differs` or `stray`.
     pub kind: String,
     /// The fields, and what is wrong with them. It has no secret.
     pub detail: String,
@@ -95,6 +96,25 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem]) -> A
         .map(|one| (&one.user_id, &one.kind, one.detail.replace('\0', " ")));
     let (ids, kinds, details): (Vec<_>, Vec<_>, Vec<_>) = columns.collect();
     db.execute(sql, &[&all, &ids, &kinds, &details]).await?;
+    Ok(())
+}
+
+/// Those of the IDs that have no problem of an account.
+pub(crate) async fn unexplained(db: &Client, ids: &[&String]) -> Attempt<Vec<String>> {
+    let sql = "SELECT unnest($1::text[])
+               EXCEPT SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind <> $2";
+    let rows = db.query(sql, &[&ids, &STRAY]).await?;
+    Ok(rows.iter().map(|row| row.get(0)).collect())
+}
+
+/// Stores that triggers have queued these IDs, which the view cannot have. Nobody knows whose
+/// changes they stand for, so only a person can end these problems.
+pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
+    let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
+               ON CONFLICT DO NOTHING";
+    let detail = "a trigger has queued this ID, which the view cannot have, so a change may be lost; check \
+                  the columns in [tables]";
+    db.execute(sql, &[&ids, &STRAY, &detail]).await?;
     Ok(())
 }
 

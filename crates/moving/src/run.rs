@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_sinks::{Error, Outage, Trouble};
+use holdfast_types::AccountId;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
 pub(crate) use self::backward::has_reached;
 use self::forward::Deletions;
 use crate::importer::Importer;
+use crate::queue::Entries;
 use crate::session::{Lock, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
@@ -136,6 +138,19 @@ impl Move {
         }
     }
 
+    async fn has_account(&self, id: &str) -> Attempt<bool> {
+        if AccountId::new(id).is_err() {
+            return Ok(false);
+        }
+        let request = v1::BatchGetAccountsRequest {
+            parent: self.realm.clone(),
+            names: vec![format!("{}/accounts/{id}", self.realm)],
+            ..v1::BatchGetAccountsRequest::default()
+        };
+        let found = self.client.batch_get_accounts(request, &self.call).await?;
+        Ok(found.not_found_names.is_empty())
+    }
+
     /// Fails if a standby may have missed both the copy to a restored cluster and the switch to it.
     async fn require_no_missed_cluster(&self, db: &Client, state: &State) -> Attempt<()> {
         let Some(known) = &state.target else { return Ok(()) };
@@ -209,6 +224,27 @@ impl Move {
 }
 
 impl Session<'_> {
+    /// The oldest entries of the queue. An ID that fits neither the view nor an account becomes a
+    /// problem instead. That stops the next step, but not the changes of other users.
+    async fn entries(&self) -> Attempt<Entries> {
+        let Session { db, view, of } = self;
+        let mut entries = Entries::read(db).await?;
+        let unfit: Vec<&String> = entries.changed.iter().filter(|id| !view.can_have(id)).collect();
+        if unfit.is_empty() {
+            return Ok(entries);
+        }
+        let mut strays = Vec::new();
+        for id in problems::unexplained(db, &unfit).await? {
+            // The move itself queues accounts that were created in Holdfast, with any ID.
+            if !Box::pin(of.has_account(&id)).await? {
+                entries.changed.remove(&id);
+                strays.push(id);
+            }
+        }
+        problems::store_strays(db, &strays).await?;
+        Ok(entries)
+    }
+
     /// Compares these users with their accounts, and stores the problems.
     async fn compare(&self, comparer: &mut Importer<'_>, ids: &BTreeSet<String>) -> Attempt<()> {
         let users = self.view.users(self.db, ids).await?;

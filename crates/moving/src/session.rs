@@ -7,8 +7,9 @@ use holdfast_sinks::Error;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use crate::ids::Verdict;
 use crate::view::View;
-use crate::{Attempt, Move, refusal};
+use crate::{Attempt, Move, catalog, refusal};
 
 /// A row that a policy hides would look deleted, so that is made an error. Values have one spelling
 /// whatever the server's defaults are. The locks of a vanished command end within half a minute.
@@ -48,7 +49,20 @@ impl Move {
         Ok(db)
     }
 
+    /// Refuses if the triggers queue other IDs than the view has.
     pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
+        let session = self.unchecked_session(db).await?;
+        let verdict = Box::pin(Verdict::of(db, &self.settings, session.view.id_at)).await?;
+        verdict.require_no_fault()?;
+        let wrong = catalog::miswatched(db, &self.settings).await?;
+        if !wrong.is_empty() {
+            let hint = "run the SQL of `holdfast move setup` again, and verify";
+            return Err(refusal(wrong.join("; "), hint));
+        }
+        Ok(session)
+    }
+
+    pub(crate) async fn unchecked_session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
         let rules = self.get_realm().await?.config.unwrap_or_default();
         let view = View::open(db, &self.settings, &rules).await?;
         Ok(Session { of: self, db, view })

@@ -1,11 +1,17 @@
 //! The SQL that prepares the source. PostgreSQL itself quotes all names in it.
 
+use holdfast_client::v1;
+use holdfast_formats::providers::{self, Mapping};
 use holdfast_sinks::Error;
+use tokio_postgres::Client;
 
-use crate::{Move, catalog, once};
+use crate::ids::Verdict;
+use crate::view::{Columns, of_mapping};
+use crate::{Attempt, Move, catalog, once, told};
 
 impl Move {
-    /// The SQL for queue, triggers and fence. Changes nothing.
+    /// The SQL for queue, triggers and fence. Changes nothing. Refuses triggers that would queue
+    /// other IDs than the view has.
     pub async fn setup(&self) -> Result<String, Error> {
         once(Box::pin(async {
             let db = self.connect().await?;
@@ -14,9 +20,36 @@ impl Move {
                 let call = "SELECT format(E'CALL holdfast_move.watch(%L, %L, %L);\\n', $1::text, $2::text, session_user)";
                 tables.push_str(db.query_one(call, &[&table.name, &table.column]).await?.get(0));
             }
+            match self.id_column(&db).await {
+                Ok(id_at) => {
+                    let verdict = Verdict::of(&db, &self.settings, id_at).await?;
+                    verdict.require_no_fault()?;
+                    for doubt in &verdict.doubts {
+                        (self.notify)(&format!("warning: {doubt}"));
+                    }
+                }
+                // The triggers may come before the view. No user is copied without this check.
+                Err(trouble) => (self.notify)(&format!(
+                    "warning: only `run` will compare [tables] with the view's ID: {}",
+                    told(&trouble)
+                )),
+            }
             let mover: String = db.query_one("SELECT quote_ident(session_user)", &[]).await?.get(0);
             Ok(format!(include_str!("setup.sql"), tables = tables, mover = mover))
         }))
         .await
+    }
+
+    /// The position of the view's ID. Without a mapping, it is what `check` would guess.
+    async fn id_column(&self, db: &Client) -> Attempt<usize> {
+        let columns = Columns::read(db, &self.settings).await?;
+        let mapping = match self.settings.mapping.exists() {
+            true => Mapping::load(&self.settings.mapping).map_err(of_mapping)?,
+            false => Mapping::default(),
+        };
+        // The realm's rules do not choose the column, and the cluster may not exist yet.
+        let view = providers::View::new(&mapping, &columns.names, &v1::RealmConfig::default());
+        let id_at = view.map_err(of_mapping)?.id_column();
+        Ok(id_at.ok_or_else(|| Error::invalid("no column is mapped to account_id"))?)
     }
 }

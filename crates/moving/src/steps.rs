@@ -19,12 +19,13 @@ impl Move {
     pub async fn switch(&self, accept: &[String]) -> Result<Duration, Error> {
         once(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
+            // This comes first, because it names the cause if `run` has refused the view.
+            let session = self.session(&db).await?;
             self.require_target(&state).await?;
             require_run(&db).await?;
             let realm = self.own_realm(&state).await?;
             let phase = match state.phase {
                 Phase::Mirroring => {
-                    let session = self.session(&db).await?;
                     let obstacles = session.obstacles(&state, &realm).await?;
                     if !obstacles.is_empty() {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));

@@ -239,7 +239,7 @@ impl Session<'_> {
                 "leave them out, or give them IDs",
             ));
         }
-        // The plan shows where a column comes from, even to a user who may not read the tables.
+        // Even a cast can change an ID. The plan shows it to a user who may not read the tables.
         let plan = self
             .db
             .query(&format!("EXPLAIN (VERBOSE) SELECT {id} FROM {view}"), &[])

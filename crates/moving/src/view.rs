@@ -44,7 +44,7 @@ pub(crate) struct View {
     pub(crate) name: String,
     pub(crate) id: String,
     id_type: Type,
-    id_at: usize,
+    pub(crate) id_at: usize,
     select: String,
     page: u32,
     users_per_second_max: f64,
@@ -178,7 +178,7 @@ impl View {
         futures::join!(self.page(db, Some(last)), pace).0
     }
 
-    /// These users, as they are now.
+    /// These users, as they are now. One whose ID does not fit the column is absent.
     pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> Attempt<Users> {
         let mut users = self.converted(self.rows(db, &self.select, ids).await?).await;
         for id in ids {
@@ -205,7 +205,7 @@ impl View {
     }
 
     /// Whether the ID fits the column. That of an account which Holdfast has created may not.
-    fn can_have(&self, id: &str) -> bool {
+    pub(crate) fn can_have(&self, id: &str) -> bool {
         match self.id_type {
             Type::INT4 => id.parse::<i32>().is_ok(),
             Type::INT8 => id.parse::<i64>().is_ok(),

@@ -28,12 +28,15 @@ async fn no_mistake_loses_data_silently() {
         &settings.replace("factors = \"user_id\"", "factors = \"number\""),
     );
     site.expect("check", 7, "another column refers to the user").await;
-    site.set_up().await;
+    site.expect("setup", 4, "another column refers to the user").await;
     site.write("move.toml", &settings);
-    let _run = site.spawn("run");
-    site.expect("verify", 0, "").await;
-    site.expect("switch", 4, "reads another column").await;
+    let setup = site.expect("setup", 0, "").await;
+    site.sql(&setup.replace("factors', 'user_id'", "factors', 'number'"));
+    for step in ["run", "verify", "switch"] {
+        site.expect(step, 4, "reads another column").await;
+    }
     site.set_up().await;
+    let _run = site.spawn("run");
 
     // Users may be copied while the view or the mapping is wrong.
     site.expect("verify", 0, "").await;

@@ -17,7 +17,7 @@ use super::INSPECTION;
 use crate::importer::Importer;
 use crate::problems::{self, Open};
 use crate::put_back::{self, PutBack};
-use crate::queue::{self, Entries};
+use crate::queue;
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::{Attempt, POLL, told};
@@ -101,7 +101,7 @@ impl Session<'_> {
                 }
                 inspection = Instant::now() + INSPECTION;
             }
-            let entries = Entries::read(db).await?;
+            let entries = self.entries().await?;
             self.compare(&mut comparer, &(&entries.changed | &entries.doubted))
                 .await?;
             entries.delete(db).await?;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::INSPECTION;
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, Open, Problem};
-use crate::queue::{self, Entries};
+use crate::queue;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
@@ -147,7 +147,7 @@ impl Forward<'_> {
     /// Returns whether more work waits.
     async fn round(&mut self, state: &State) -> Attempt<bool> {
         let Session { db, view, of } = self.session;
-        let entries = Entries::read(db).await?;
+        let entries = self.session.entries().await?;
         self.session.compare(&mut self.comparer, &entries.doubted).await?;
         let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
         let Page { mut users, last } = self.page.take().unwrap_or_default();
