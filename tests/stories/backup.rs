@@ -6,6 +6,7 @@ mod clouds;
 mod continued;
 mod founding;
 mod keys;
+mod left_out;
 pub(crate) mod moments;
 mod node;
 mod proxy;

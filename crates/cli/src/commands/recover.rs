@@ -16,7 +16,7 @@ use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{Erasures, open_engine, or_configured, read_key, with_advice};
+use super::backup::{Erasures, LeftOut, open_engine, or_configured, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -100,7 +100,7 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
         "the copy in {} is of no use; delete it before the next attempt",
         directory.display()
     );
-    let (erasures, erased) = erased.inspect_err(|_| note!("{advice}"))?;
+    let ((erasures, erased), (left_out, named)) = erased.inspect_err(|_| note!("{advice}"))?;
     let founded = holdfast_consensus::found_from_survivor(&*copy, SHARD, &cluster).await;
     founded.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
     drop(copy);
@@ -112,9 +112,10 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     document["cluster_id"] = json!(cluster.cluster_id.to_string());
     document["node_id"] = json!(cluster.node_id);
     document["erasures"] = erasures;
+    document["left_out"] = left_out;
     output::result(global.output, &document, || {
         format!(
-            "{report}\n{erased}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
+            "{report}\n{erased}\n{named}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
             directory.display(),
             recover.config.display()
         )
@@ -122,14 +123,17 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     .map_err(|failure| failure.after("the new cluster was created"))
 }
 
-/// Repeats the erasures that only the lost members had. The ledger is looked for where the new
-/// cluster keeps its own.
+/// A part of the result, as JSON and as lines.
+type Report = (Value, String);
+
+/// Repeats the erasures that only the lost members had, and names their restrictions and changes of
+/// credentials. The ledger and the archived log are looked for where the new cluster keeps its own.
 async fn erase_again(
     recover: &Recover,
     config: &Config,
     survivor: &Survivor,
     copy: &Arc<dyn Engine>,
-) -> Result<(Value, String), Failure> {
+) -> Result<(Report, Report), Failure> {
     let given = recover.key_file.iter().map(|path| read_key(path));
     let given = Keys {
         keys: given.collect::<Result<_, _>>()?,
@@ -143,7 +147,10 @@ async fn erase_again(
         .erasures
         .plan(None, &cluster_id, &state.view(), &keys, config)
         .await?;
-    planned.apply(&mut state).await
+    let survived = (state.view(), state.state(), state.position());
+    let left_out = Box::pin(LeftOut::read(&planned.archives, survived, config)).await?;
+    let erased = planned.apply(&mut state).await?;
+    Ok((erased, left_out.name(state.view())?))
 }
 
 /// What the report says, as JSON.

@@ -16,6 +16,7 @@ use holdfast_types::{Actor, Clock, Erasure, Millis, counted};
 use serde_json::{Value, json};
 
 use super::ledgers::{Ledgers, refusal};
+use super::left_out::Archives;
 use super::secrets::Secrets;
 use super::{failed, patience, read_key};
 use crate::terminal::args::{duration_with_unit, not_empty};
@@ -69,7 +70,8 @@ fn pause(text: &str) -> Result<Duration, String> {
 
 /// The erasures to repeat. Nothing has changed yet.
 pub(crate) struct Planned {
-    cluster_id: String,
+    /// The archived log is looked for where the ledgers are.
+    pub(crate) archives: Archives,
     later: Later,
     spared: BTreeSet<String>,
     pause_ms: u64,
@@ -144,7 +146,12 @@ impl Erasures {
             || !spared.is_empty()
             || self.pause_purges.is_some();
         let planned = Planned {
-            cluster_id: cluster_id.to_owned(),
+            archives: Archives {
+                cluster_id: cluster_id.to_owned(),
+                places,
+                keys,
+                ignored: self.ledgers.ignored(),
+            },
             secrets: match self.give_up_secrets {
                 true => Secrets::give_up(&**view, config, &later).await?,
                 false => Secrets::keep(&**view, config, has_changes).await?,
@@ -173,7 +180,7 @@ impl Erasures {
 impl Planned {
     fn erasing(&self) -> Erasing<'_> {
         Erasing {
-            cluster_id: &self.cluster_id,
+            cluster_id: &self.archives.cluster_id,
             later: &self.later,
             spared: &self.spared,
             pause_ms: self.pause_ms,

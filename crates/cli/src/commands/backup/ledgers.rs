@@ -1,5 +1,7 @@
 //! Which ledgers of erasures `restore`, `verify` and `recover` read, and what to do about a doubt.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use holdfast_backup::{Doubt, Keys, Later, Lineage, Place};
 use holdfast_storage::engine::View;
@@ -34,6 +36,11 @@ impl Ledgers {
         places.sort_by(|one, other| one.shown().cmp(other.shown()));
         places.dedup_by(|one, other| one.shown() == other.shown());
         Ok(places)
+    }
+
+    /// The clusters whose changes do not count.
+    pub(super) fn ignored(&self) -> BTreeSet<String> {
+        self.not_erasures_of.iter().map(Uuid::to_string).collect()
     }
 
     /// Reads what came after the state in this view, without judging it.

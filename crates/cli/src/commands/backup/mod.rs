@@ -4,6 +4,7 @@ mod copy_progress;
 mod create;
 mod erasures;
 mod ledgers;
+mod left_out;
 mod list;
 mod moment;
 mod restore;
@@ -26,6 +27,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 pub(super) use self::erasures::Erasures;
+pub(super) use self::left_out::LeftOut;
 use self::moment::Until;
 pub(super) use self::restore::or_configured;
 pub(super) use self::secrets::RootKeyTrial;

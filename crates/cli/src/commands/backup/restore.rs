@@ -1,14 +1,16 @@
 //! `holdfast backup restore`
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use holdfast_backup::{Keys, digest_text, time_text};
 use holdfast_node::Config;
+use holdfast_storage::engine::Engine;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::{Erasures, Selected, failed, new_cluster, open_engine_with, read_key, with_advice};
+use super::{Erasures, LeftOut, Selected, failed, new_cluster, open_engine_with, read_key, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -29,7 +31,8 @@ use crate::terminal::progress::is_visible;
 /// The new cluster has the same accounts, deletions in progress, reserved identifiers, request ids,
 /// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later
 /// purges, deletions, legal holds and withdrawals of consent are repeated from the ledger, which is
-/// looked for in the same place and in that of the configuration.
+/// looked for in the same place and in that of the configuration. Later restrictions and changes of
+/// credentials are not repeated: the file left-out.jsonl in the data directory names them.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -57,6 +60,14 @@ pub(crate) fn or_configured(given: Keys, config: &Config) -> Result<Keys, Failur
     }
 }
 
+/// Creates the new node's data directory, or opens that of an interrupted restore.
+async fn open_directory(config: &Config) -> Result<Arc<dyn Engine>, Failure> {
+    data_dir::keep_new_files_private();
+    data_dir::create(&config.node.data_dir)?;
+    // The node's memory decides the size of its tables, and the speed of a long replay.
+    open_engine_with(&config.node.data_dir, (config.limits.memory_budget_mib << 20) / 2).await
+}
+
 /// Runs the command.
 pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let keys = restore.selected.keys()?;
@@ -69,11 +80,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     }
     let cluster = new_cluster(&config, &manifest.cluster_id)?;
     super::check_id_is_new(&config).await?;
-    data_dir::keep_new_files_private();
-    let directory = &config.node.data_dir;
-    data_dir::create(directory)?;
-    // The node's memory decides the size of its tables, and the speed of a long replay.
-    let engine = open_engine_with(directory, (config.limits.memory_budget_mib << 20) / 2).await?;
+    let (directory, engine) = (&config.node.data_dir, open_directory(&config).await?);
 
     let visible = is_visible(global.output, restore.no_progress);
     let mut progress = CopyProgress::new(manifest.bytes(), visible);
@@ -92,13 +99,19 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
             &config,
         )
         .await?;
-    drop(view);
+    let left_out = Box::pin(LeftOut::read(
+        &planned.archives,
+        (view, &state, position),
+        &config,
+    ))
+    .await?;
     let mut amending = restored
         .restored
         .amend(position)
         .await
         .map_err(|error| failed(error.into()))?;
     let (erasures, erased) = planned.apply(&mut amending).await?;
+    let (left_out, named) = left_out.name(amending.view())?;
     let amended = amending.position();
     drop(amending);
     let founded = restored.restored.found(&cluster, amended).await;
@@ -116,10 +129,11 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         "state_digest": digest_text(state.digest),
         "proven": restored.is_proven,
         "erasures": erasures,
+        "left_out": left_out,
     });
     output::result(global.output, &document, || {
         format!(
-            "restored the state of {log_time} (log entry {}, from backup {}) to {}\n{erased}\nstart the node: holdfast serve --config {}",
+            "restored the state of {log_time} (log entry {}, from backup {}) to {}\n{erased}\n{named}\nstart the node: holdfast serve --config {}",
             position.index,
             manifest.name,
             directory.display(),

@@ -1,6 +1,6 @@
-//! The temporary copy of `backup verify`. It has readable data of people who may have been purged
-//! since, so it must not stay behind. A command that was killed cannot remove its copy. The next
-//! one does, if no process holds the lock of that copy.
+//! The temporary copy of `backup verify`, or of the later rows that a restore reads. It has
+//! readable data of people who may have been purged since, so it must not stay behind. A command
+//! that was killed cannot remove its copy. The next one does, if no process holds its lock.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
