@@ -29,6 +29,7 @@ mod kill_restart;
 mod kubernetes;
 mod machine;
 mod many;
+mod memory;
 mod monitoring;
 mod moving;
 mod openapi;

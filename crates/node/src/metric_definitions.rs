@@ -16,6 +16,9 @@ holdfast_metrics::table! {
     counter CONNECTIONS_REFUSED_TOTAL = "holdfast_connections_refused_total" ["port": "client", "admin", "peer", "metrics"];
     /// Connections closed because they had sent nothing for too long
     counter CONNECTIONS_SILENT_TOTAL = "holdfast_connections_silent_total" ["port": "client", "admin", "peer", "metrics"];
+    /// Calls and connections that were refused or cut off because the port's memory for arriving
+    /// requests and unread answers was full
+    counter BUFFERS_FULL_TOTAL = "holdfast_buffers_full_total" ["port": "client", "admin", "peer", "metrics"];
     /// Connections that could not be accepted, for example because the process had too many open
     /// files
     counter ACCEPT_ERRORS_TOTAL = "holdfast_accept_errors_total" ["port": "client", "admin", "peer", "metrics"];

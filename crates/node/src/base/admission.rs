@@ -8,18 +8,28 @@
 //!
 //! An import fills any memory that it is offered, and holds it while it gives way to requests. So
 //! all imports together get only a part.
+//!
+//! A small request can have a large answer. A read that never waits has only a thread's worth of
+//! memory, and the transport counts its answer next. A read that waits must first count what it has
+//! so far, as a [`Draft`]. The size of rows in files is unknown, so their number is limited.
 
 use std::sync::Arc;
 
 use holdfast_api::methods::{self, Method};
 use holdfast_markers::reached;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
+use holdfast_wire::status::Reason;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError};
 
+use crate::base::failure::Failure;
 use crate::config::LimitsSection;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
 /// The items of imports may take one part in this many of the memory.
 const IMPORT_PARTS: u32 = 4;
+/// A draft of up to this size is not counted, so that large ones cannot harm ordinary reads.
+const SMALL_DRAFT_BYTES: usize = 16 << 10;
+/// This many rows may be fetched at once even with a small budget, to keep a disk busy.
+const FETCHED_ROWS_MIN: usize = 256;
 
 /// A kind of work that needs a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,10 +89,16 @@ pub(crate) struct Admission {
     kibibytes_max: u32,
     /// Those of `kibibytes` that imports may still take.
     imports: Arc<Semaphore>,
-    /// KiB for the answers in batches that their callers have not read. They are counted apart, so
-    /// that a slow reader takes no memory from requests.
-    unread: Arc<Semaphore>,
+    /// KiB for drafts. They are counted apart, so that large answers take no memory from requests.
+    drafts: Arc<Semaphore>,
+    /// The rows that reads may fetch from files at once: one for each MiB of the budget, because a
+    /// row may be that large.
+    fetched_rows: Semaphore,
 }
+
+/// The memory of an answer that is not complete. Dropping it releases it.
+#[derive(Debug, Default)]
+pub(crate) struct Draft(Option<OwnedSemaphorePermit>);
 
 /// The permit for one piece of work. Dropping it releases it.
 #[derive(Debug)]
@@ -104,7 +120,8 @@ impl Admission {
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
             imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_PARTS) as usize)),
-            unread: Arc::new(Semaphore::new(kibibytes_max as usize / 4)),
+            drafts: Arc::new(Semaphore::new(kibibytes_max as usize)),
+            fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
         }
     }
 
@@ -149,15 +166,6 @@ impl Admission {
         })
     }
 
-    /// Memory for an answer until its caller has read it, if it is free now.
-    pub(crate) fn room_for_answer(&self, bytes: usize) -> Option<Permit> {
-        let kibibytes = u32::try_from(bytes.div_ceil(1024)).ok()?;
-        Some(Permit {
-            _count: None,
-            _bytes: self.unread.clone().try_acquire_many_owned(kibibytes).ok()?,
-        })
-    }
-
     /// Like [`Self::room_now`], but waits until the memory is free. The wait slows down only the
     /// caller of the stream. If the stream already holds memory, it must continue the work that
     /// holds it during the wait. Otherwise several streams could wait for each other's memory
@@ -182,6 +190,37 @@ impl Admission {
             _count: Some(part),
             _bytes: bytes,
         }
+    }
+
+    /// Lets a draft grow to `bytes`.
+    ///
+    /// # Errors
+    /// If the memory is not free now. Drafts that waited for each other would never end.
+    pub(crate) fn grow(&self, draft: &mut Draft, bytes: usize) -> Result<(), Failure> {
+        let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let wanted = bytes.div_ceil(1024).min(self.kibibytes_max as usize);
+        if bytes <= SMALL_DRAFT_BYTES || wanted <= held {
+            return Ok(());
+        }
+        let more = u32::try_from(wanted - held).unwrap_or(u32::MAX);
+        let Ok(more) = self.drafts.clone().try_acquire_many_owned(more) else {
+            metrics::counter!(ADMISSION_REFUSED_TOTAL, "work" => Work::Read.name()).increment(1);
+            let why = "this node is already building as many large answers as its memory allows; back off and \
+                       retry, or ask for less at once";
+            return Err(Failure::new(Reason::Overloaded, why));
+        };
+        match &mut draft.0 {
+            Some(held) => held.merge(more),
+            None => draft.0 = Some(more),
+        }
+        Ok(())
+    }
+
+    /// Waits until a read may fetch this many rows from files. It must hold no other such permit.
+    pub(crate) async fn wait_to_fetch(&self, rows: usize) -> SemaphorePermit<'_> {
+        let rows = u32::try_from(rows.min(FETCHED_ROWS_MIN)).unwrap_or(u32::MAX);
+        let permit = self.fetched_rows.acquire_many(rows).await;
+        permit.expect("the semaphores are never closed")
     }
 
     /// The memory that a request costs: its message, and about as much again for what is made from
@@ -272,6 +311,29 @@ mod tests {
         assert!(admission.admit(Work::Write, 4 << 20).is_ok());
         drop(jobs);
         assert!(futures::poll!(&mut next).is_ready());
+    }
+
+    #[test]
+    fn large_drafts_are_limited_and_harm_no_other_work() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let mut drafts: Vec<_> = (0..4).map(|_| Draft::default()).collect();
+        for bytes in [1 << 20, 4 << 20, 2 << 20] {
+            for draft in &mut drafts {
+                admission.grow(draft, bytes).unwrap();
+            }
+        }
+        let mut next = Draft::default();
+        admission.grow(&mut next, SMALL_DRAFT_BYTES).unwrap();
+        let refusal = admission.grow(&mut next, SMALL_DRAFT_BYTES + 1).unwrap_err();
+        assert_eq!(refusal.reason(), Reason::Overloaded);
+        assert!(admission.admit(Work::Write, 4 << 20).is_ok());
+        drop(drafts);
+        // Alone, a draft may be larger than the memory for all.
+        admission.grow(&mut next, 100 << 20).unwrap();
     }
 
     #[test]

@@ -19,6 +19,7 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::ANSWER_BYTES;
+use crate::base::admission::Draft;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::calls::audit::is_stored;
@@ -42,7 +43,7 @@ pub(super) async fn page(
         stores_records: is_stored(shard),
         ..v1::ListAuditRecordsResponse::default()
     };
-    let (mut read, mut bytes) = (0, 0);
+    let (mut read, mut bytes, mut draft) = (0, 0, Draft::default());
     for row in Rows::new(&*fresh.view, filter, list.start) {
         let (place, groups) = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         if place.time < filter.since {
@@ -72,6 +73,7 @@ pub(super) async fn page(
                 answer.records.push(record);
             }
         }
+        shard.node.admission.grow(&mut draft, bytes)?;
         tokio::task::yield_now().await;
     }
     Ok(answer)

@@ -5,7 +5,7 @@
 //! files and a log entry.
 //!
 //! One task drives all calls to their end, however slowly the caller reads. A suspended call could
-//! hold a permit that others wait for. Instead, large answers need memory until they are read.
+//! hold a permit that others wait for. Instead, answers need memory until they are read.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -29,13 +29,13 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Extensions, Request, Response, Status};
 
 use super::Service;
-use crate::base::admission::{Admission, Permit};
 use crate::base::deadline::{self, Deadline};
 use crate::base::trace::{TRACEPARENT, TRACESTATE};
 use crate::calls::call::CALLER;
 use crate::calls::telemetry::{LEADER, STALENESS};
+use crate::transport::{Backlog, Charge};
 
-/// A response of up to this size is always sent, so that large ones cannot harm the other calls.
+/// An answer of up to this size is sent even if large ones have taken all their memory.
 const SMALL_BYTES: usize = 4 << 10;
 /// A message takes no more answers once it has this size. Most clients accept 4 MiB.
 const MESSAGE_BYTES: usize = 256 << 10;
@@ -89,12 +89,14 @@ impl BatchService for Service {
             request.metadata().get(CALLER).cloned(),
             request.extensions().clone(),
         );
-        self.call(request, async |message: v1::BatchRequest, call, permit| {
+        let backlog = Backlog::of(&connection);
+        let response = self.call(request, async |message: v1::BatchRequest, call, permit| {
             let calls = with_handlers(message.calls)?;
             let batch = Batch {
                 service: self.clone(),
                 caller,
                 connection,
+                backlog: backlog.clone(),
                 deadline: call.deadline,
             };
             // It gets at most one message for each call.
@@ -110,8 +112,9 @@ impl BatchService for Service {
             Ok(stream::poll_fn(move |context| answers.poll_recv(context))
                 .map(|(response, _memory)| Ok(response))
                 .boxed())
-        })
-        .await
+        });
+        let response = response.await?;
+        Ok(backlog.attach(response))
     }
 }
 
@@ -139,6 +142,7 @@ struct Batch {
     service: Service,
     caller: Option<MetadataValue<Ascii>>,
     connection: Extensions,
+    backlog: Backlog,
     deadline: Deadline,
 }
 
@@ -146,7 +150,7 @@ impl Batch {
     async fn run(
         &self,
         calls: Vec<(&'static Handler, v1::BatchedCall)>,
-        sender: &mpsc::UnboundedSender<(v1::BatchResponse, Vec<Permit>)>,
+        sender: &mpsc::UnboundedSender<(v1::BatchResponse, Vec<Charge>)>,
     ) {
         reached!("batch.calls-carried");
         let mut running = FuturesUnordered::new();
@@ -157,10 +161,7 @@ impl Batch {
             let (mut answers, mut bytes, mut next) = (Vec::new(), 0, Some(first));
             let mut memory = Vec::new();
             while let Some((index, answer)) = next.take() {
-                let answer = to_message(
-                    index,
-                    answer.and_then(|response| within(&self.service.node.admission, &mut memory, response)),
-                );
+                let answer = within(&self.backlog, &mut memory, to_message(index, answer));
                 bytes += answer.encoded_len();
                 answers.push(answer);
                 if bytes < MESSAGE_BYTES {
@@ -208,19 +209,16 @@ impl Batch {
     }
 }
 
-/// The response, if it is small or there is room for it.
-fn within(admission: &Admission, memory: &mut Vec<Permit>, response: Response<Bytes>) -> Answer {
-    let bytes = response.get_ref().len();
-    if bytes > SMALL_BYTES {
-        let why = "too many large responses in batches are unread; repeat this call alone";
-        let full = || {
-            Problem::new(Reason::Overloaded, why)
-                .outcome(OutcomeView::Unknown)
-                .to_status()
-        };
-        memory.push(admission.room_for_answer(bytes).ok_or_else(full)?);
+/// The answer if there is room for it, or else a refusal.
+fn within(backlog: &Backlog, memory: &mut Vec<Charge>, answer: v1::BatchedAnswer) -> v1::BatchedAnswer {
+    let bytes = answer.encoded_len();
+    if let Some(room) = backlog.room_for(bytes, bytes <= SMALL_BYTES) {
+        memory.push(room);
+        return answer;
     }
-    Ok(response)
+    let why = "this node has no memory left for answers that are not read yet; repeat this call alone";
+    let full = Problem::new(Reason::Overloaded, why).outcome(OutcomeView::Unknown);
+    to_message(answer.index, Err(full.to_status()))
 }
 
 fn to_message(index: u32, answer: Answer) -> v1::BatchedAnswer {

@@ -89,7 +89,7 @@ pub(super) async fn page(
                 None
             }
         };
-        tokio::task::yield_now().await;
+        fresh.pause(bytes).await?;
     }
     Ok(answer)
 }

@@ -295,7 +295,7 @@ impl Page<'_> {
                 break;
             }
             if scanned.is_multiple_of(ROWS_PER_TURN) {
-                tokio::task::yield_now().await;
+                fresh.pause(bytes).await?;
             }
         }
         Ok((answer, end))

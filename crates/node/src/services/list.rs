@@ -66,7 +66,7 @@ pub(crate) async fn page(
         }
         last = Some(id);
         if scanned.is_multiple_of(ROWS_PER_TURN) {
-            tokio::task::yield_now().await;
+            fresh.pause(bytes).await?;
         }
     }
     answer.scanned_records = u32::try_from(scanned).unwrap_or(u32::MAX);

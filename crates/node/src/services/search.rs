@@ -77,7 +77,7 @@ pub(super) async fn page(
             answer.next_page_token = request.token_after(last);
             return Ok(answer);
         }
-        tokio::task::yield_now().await;
+        fresh.pause(bytes).await?;
     }
 }
 

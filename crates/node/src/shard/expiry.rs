@@ -34,6 +34,7 @@ impl FreshRows<'_> {
             return Ok(true);
         };
         reached!("reads.log-clock-waited-for");
+        self.count_draft(0)?;
         let give_up = self.deadline.at_most(WAIT_MAX).at();
         if self.shard.group.wait_log_clock(end, give_up).await.is_err() && self.deadline.passed() {
             return Err(Failure::no_leader("no leader confirmed in time what has expired"));

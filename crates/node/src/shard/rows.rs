@@ -1,9 +1,11 @@
 //! The rows of one realm, for the calls that read them.
 //!
 //! A call that finds its rows in memory is answered at once. Otherwise the rows are fetched on
-//! other threads, many at a time ([`holdfast_storage::reading`]).
+//! other threads, many at a time ([`holdfast_storage::reading`]). Before a call waits for
+//! anything, what it has read so far counts as a [`Draft`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
@@ -13,11 +15,16 @@ use holdfast_storage::schema::RowView;
 use holdfast_types::{Millis, Realm, RealmId};
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::status::{OutcomeView, Problem};
+use parking_lot::Mutex;
 
+use crate::base::admission::Draft;
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::shard::reads::{FreshView, fresh_view};
 use crate::shard::{Shard, realms};
+
+/// No answer keeps more than this of the rows that were read for it.
+const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// A realm's rows, as fresh as a call requires.
 pub(crate) struct FreshRows<'s> {
@@ -30,6 +37,9 @@ pub(crate) struct FreshRows<'s> {
     pub(crate) view: Arc<dyn View>,
     /// The index of the last log entry that the rows reflect.
     pub(crate) index: u64,
+    /// How much of the rows the call may have kept, bytes.
+    kept: AtomicUsize,
+    draft: Mutex<Draft>,
 }
 
 /// Waits until this node's state is as fresh as required, and finds the realm in it.
@@ -47,6 +57,8 @@ pub(crate) async fn fresh_rows<'s>(
         realm: realms::by_name(shard, &view, realm)?,
         view,
         index,
+        kept: AtomicUsize::new(0),
+        draft: Mutex::default(),
     })
 }
 
@@ -103,16 +115,48 @@ impl FreshRows<'_> {
         readings.iter_mut().map(|reading| self.result(reading)).collect()
     }
 
+    /// Lets other tasks run during a scan whose answer has `bytes` so far.
+    ///
+    /// # Errors
+    /// If there is no memory to keep these bytes meanwhile.
+    pub(crate) async fn pause(&self, bytes: usize) -> Result<(), Failure> {
+        self.kept.store(bytes, Ordering::Relaxed);
+        self.count_draft(0)?;
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    /// Counts what the call has kept, and `more` bytes, because it is about to wait.
+    pub(super) fn count_draft(&self, more: usize) -> Result<(), Failure> {
+        let bytes = self.kept.load(Ordering::Relaxed).min(KEPT_BYTES_MAX) + more;
+        self.shard.node.admission.grow(&mut self.draft.lock(), bytes)
+    }
+
     async fn complete<T>(
         &self,
         readings: &mut [Reading<T>],
         read: impl Fn(usize, &RowView) -> T,
     ) -> Result<(), Failure> {
         let read = |at, view| read(at, &self.rows_in(view));
-        let completed = reading::complete(&self.view, readings, read);
-        let completed = tokio::time::timeout(self.deadline.left(), completed).await;
-        let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
-        completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+        let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
+        for (at, reading) in readings.iter_mut().enumerate() {
+            reading.compute(&self.view, |rows| read(at, rows));
+        }
+        let missing = readings.iter().filter(|reading| reading.has_guesses()).count();
+        if missing > 0 {
+            self.count_draft(bytes(readings))?;
+            let completed = async {
+                let _permit = self.shard.node.admission.wait_to_fetch(missing).await;
+                reading::fetch(&*self.view, readings).await?;
+                reading::complete(&self.view, readings, read).await
+            };
+            // Boxed, because every read copies this future several times.
+            let completed = Box::pin(tokio::time::timeout(self.deadline.left(), completed)).await;
+            let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
+            completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
+        }
+        self.kept.fetch_add(bytes(readings), Ordering::Relaxed);
+        Ok(())
     }
 
     fn result<T>(&self, reading: &mut Reading<Result<T, EngineError>>) -> Result<T, Failure> {

@@ -44,13 +44,13 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) async fn bind(config: &Config, tls: Option<&Tls>) -> Result<Self, TransportError> {
-        let most = config.limits.max_connections;
+        let limits = &config.limits;
         let for_metrics = tls.filter(|_| config.tls.as_ref().is_some_and(|tls| tls.metrics));
         Ok(Listeners {
-            client: Listener::bind("client", config.listen_client(), most, tls).await?,
-            admin: Listener::bind("admin", config.listen_admin(), most, tls).await?,
-            peer: Listener::bind("peer", config.listen_peer(), most, tls).await?,
-            metrics: Listener::bind("metrics", config.listen_metrics(), most, for_metrics).await?,
+            client: Listener::bind("client", config.listen_client(), limits, tls).await?,
+            admin: Listener::bind("admin", config.listen_admin(), limits, tls).await?,
+            peer: Listener::bind("peer", config.listen_peer(), limits, tls).await?,
+            metrics: Listener::bind("metrics", config.listen_metrics(), limits, for_metrics).await?,
         })
     }
 

@@ -549,8 +549,10 @@ async fn next(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Result<Option
             None => Err(invalid("payload", "must be set")),
         },
         Ok(Ok(None)) => Ok(None),
-        // Only the transport can fail here: it could not read the message.
-        Ok(Err(status)) => Err(Problem::from_transport(&status).into()),
+        // Only the transport can fail here: it could not read the message, or had no room for it.
+        Ok(Err(status)) => Err(Problem::of_status(&status)
+            .unwrap_or_else(|| Problem::from_transport(&status))
+            .into()),
         Err(_) => Err(Failure::new(
             Reason::DeadlineExceeded,
             format!(

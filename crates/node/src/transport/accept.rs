@@ -23,10 +23,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 use tonic::write_coalescing::Gathered;
 
+use super::buffers::{Buffers, Pool};
 use crate::metric_definitions::{ACCEPT_ERRORS_TOTAL, CONNECTIONS_REFUSED_TOTAL, CONNECTIONS_SILENT_TOTAL};
 
 /// The pause after an accept that failed.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// How much the kernel keeps of what a client does not read yet. By default it keeps megabytes for
+/// each connection, which no pool counts, but a container does.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// How long a connection may be silent.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +49,7 @@ pub(super) struct Connections {
     port: &'static str,
     places: Arc<Semaphore>,
     patience: Patience,
+    pool: Arc<Pool>,
     /// Whether the last accept failed. Only the first of several failures in a row is logged.
     failing: bool,
 }
@@ -53,12 +60,14 @@ impl Connections {
         port: &'static str,
         connections_max: usize,
         patience: Patience,
+        pool: Arc<Pool>,
     ) -> Self {
         Connections {
             socket,
             port,
             places: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
             patience,
+            pool,
             failing: false,
         }
     }
@@ -80,7 +89,9 @@ impl Connections {
             };
             // If the connection is already broken, reading it will return an error.
             let _ = stream.set_nodelay(true);
-            return (Connection::new(stream, place, self.port, self.patience), from);
+            #[cfg(target_os = "linux")]
+            let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+            return (Connection::new(stream, place, self), from);
         }
     }
 
@@ -106,7 +117,7 @@ impl Connections {
 }
 
 /// A connection that counts towards the maximum of its port. It is closed if it is silent for too
-/// long.
+/// long, or if its port needs the memory that it holds.
 pub(super) struct Connection {
     stream: Gathered<TcpStream>,
     pub(super) port: &'static str,
@@ -116,19 +127,21 @@ pub(super) struct Connection {
     pub(super) due: Instant,
     timer: Pin<Box<Sleep>>,
     pub(super) calls: Calls,
+    pub(super) buffers: Arc<Buffers>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Connection {
-    fn new(stream: TcpStream, place: OwnedSemaphorePermit, port: &'static str, patience: Patience) -> Self {
-        let due = Instant::now() + patience.first;
+    fn new(stream: TcpStream, place: OwnedSemaphorePermit, of: &Connections) -> Self {
+        let due = Instant::now() + of.patience.first;
         Connection {
             stream: Gathered::new(stream),
-            port,
-            silence: patience.silence,
+            port: of.port,
+            silence: of.patience.silence,
             due,
             timer: Box::pin(tokio::time::sleep_until(due)),
             calls: Calls::default(),
+            buffers: of.pool.connect(),
             _place: place,
         }
     }
@@ -146,6 +159,7 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        this.buffers.check_open(context.waker())?;
         if let Poll::Ready(read) = Pin::new(&mut this.stream).poll_read(context, buffer) {
             this.due = Instant::now() + this.silence;
             return Poll::Ready(read);
@@ -165,12 +179,8 @@ impl AsyncRead for Connection {
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -178,7 +188,12 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        if written.is_pending() {
+            // HTTP does not read while it cannot write.
+            self.buffers.check_open(context.waker())?;
+        }
+        written
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -234,7 +249,13 @@ mod tests {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         (
-            Connections::new(socket, "test", connections_max, patience),
+            Connections::new(
+                socket,
+                "test",
+                connections_max,
+                patience,
+                Pool::new("test", 1 << 20),
+            ),
             address,
         )
     }

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use holdfast_types::FieldViolation;
 use holdfast_wire::json;
 use holdfast_wire::status::{Problem, Reason};
+use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
 use tokio::time::{Instant, timeout};
 use tonic::body::Body;
@@ -39,7 +40,7 @@ const ARRIVAL: Duration = Duration::from_secs(60);
 /// How long a request that is refused unread may take to arrive.
 const IGNORED: Duration = Duration::from_secs(5);
 /// The flag and the length before each message of gRPC, bytes.
-const PREFIX: usize = 5;
+pub(super) const PREFIX: usize = 5;
 
 type Answered = Result<Response<Body>, Infallible>;
 
@@ -101,7 +102,7 @@ where
     }
 }
 
-fn is_served_as_grpc(request: &Request<Body>) -> bool {
+pub(super) fn is_served_as_grpc(request: &Request<Body>) -> bool {
     request.version() >= Version::HTTP_2 && is_grpc(request.headers())
 }
 
@@ -116,27 +117,33 @@ async fn answered<S>(mut services: S, request: Request<Body>, bytes_max: usize) 
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
-    let (mut head, body) = request.into_parts();
+    let (mut head, mut body) = request.into_parts();
     let call = match Call::of(&head) {
         Ok(call) => call,
         Err(refusal) => {
-            // Many HTTP/1.1 clients read no answer before they have sent everything.
-            if head.version < Version::HTTP_2 && !head.headers.contains_key(header::EXPECT) {
-                drop(timeout(IGNORED, read(body, 0)).await);
+            if !head.headers.contains_key(header::EXPECT) {
+                ignore(body, head.version).await;
             }
             return refusal.into_response();
         }
     };
     let began = Instant::now();
     let patience = call.limit.map_or(ARRIVAL, |limit| limit.min(ARRIVAL));
-    let message = match timeout(patience, read(body, bytes_max)).await {
+    let message = match timeout(patience, read(&mut body, bytes_max)).await {
         Ok(body) => body.and_then(|body| call.to_message(body)),
         Err(_) => Err(incomplete()),
     };
     let message = match message {
         Ok(message) => message,
-        Err(problem) => return Refusal::from(problem).into_response(),
+        Err(problem) => {
+            if problem.reason == Reason::Overloaded {
+                ignore(body, head.version).await;
+            }
+            return Refusal::from(problem).into_response();
+        }
     };
+    // The request counts as arriving until its body is dropped.
+    drop(body);
     let _waiting = head.extensions.get::<Client>().map(|client| client.calls.wait());
     call.to_grpc(&mut head, began.elapsed());
     let Ok(response) = services
@@ -145,12 +152,21 @@ where
     call.response(response).await
 }
 
+/// Reads the rest of a refused request. Many HTTP/1.1 clients read no answer before they have sent
+/// everything.
+async fn ignore(mut body: Body, version: Version) {
+    if version < Version::HTTP_2 {
+        drop(timeout(IGNORED, read(&mut body, 0)).await);
+    }
+}
+
 /// Reads a body of at most `bytes_max`. A larger one is read to its end, but not kept.
-async fn read(mut body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
-    let mut kept = BytesMut::new();
+async fn read(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> {
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let mut kept = BytesMut::with_capacity(announced.min(bytes_max));
     let mut too_large = false;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| incomplete())?;
+        let frame = frame.map_err(|status| Problem::of_status(&status).unwrap_or_else(incomplete))?;
         let Ok(data) = frame.into_data() else { continue };
         too_large |= kept.len() + data.len() > bytes_max;
         if too_large {
@@ -404,7 +420,7 @@ fn with_content(codec: Codec, content: Bytes) -> Response<Body> {
 }
 
 /// The response for a call that failed. Errors are always JSON.
-fn failed(status: &Status) -> Response<Body> {
+pub(super) fn failed(status: &Status) -> Response<Body> {
     let mut response = with_content(Codec::Json, json::error(status).into());
     *response.status_mut() = http_status(status.code());
     let pushback = status.metadata().get("grpc-retry-pushback-ms");

@@ -3,6 +3,7 @@
 //! everyone.
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
@@ -11,6 +12,7 @@ use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tonic::Code;
 
+use super::buffers::{self, Protocol};
 use super::ready_connection::Client;
 use super::{Probe, Readiness, console};
 
@@ -30,6 +32,13 @@ pub(crate) fn router<P: Probe>(metrics: PrometheusHandle, probe: P) -> Router {
         .route_layer(middleware::from_fn_with_state(probe.clone(), guarded::<P>))
         .route("/healthz", get(move || async move { health(&probe) }))
         .route("/readyz", get(move || async move { readiness(&ready) }))
+        .layer(middleware::map_response(counted))
+}
+
+/// Counts an answer until it is sent. No route reads the body of a request.
+async fn counted(ConnectInfo(client): ConnectInfo<Client>, response: Response) -> Response {
+    let response = response.map(tonic::body::Body::new);
+    buffers::counted(response, &client.buffers, Protocol::Http).map(Body::new)
 }
 
 /// Passes a request on if its caller may see the cluster.

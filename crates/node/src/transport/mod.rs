@@ -5,6 +5,8 @@
 #[cfg(not(madsim))]
 mod accept;
 #[cfg(not(madsim))]
+mod buffers;
+#[cfg(not(madsim))]
 mod certificates;
 #[cfg(not(madsim))]
 mod client_certificates;
@@ -43,6 +45,8 @@ use holdfast_types::{Millis, SerialNumber};
 use tonic::{Extensions, Status};
 
 #[cfg(not(madsim))]
+pub(crate) use buffers::{Backlog, Charge};
+#[cfg(not(madsim))]
 pub(crate) use health::Health;
 #[cfg(not(madsim))]
 pub(crate) use real::{
@@ -51,9 +55,9 @@ pub(crate) use real::{
 };
 #[cfg(madsim)]
 pub(crate) use simulated::{
-    Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect, install_recorder,
-    knows_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc, serve_http, spreading,
-    with_standard,
+    Backlog, Charge, Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect,
+    install_recorder, knows_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc,
+    serve_http, spreading, with_standard,
 };
 #[cfg(not(madsim))]
 pub(crate) use span_exporter::SpanExporter;

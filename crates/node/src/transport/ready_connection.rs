@@ -9,15 +9,20 @@ use std::task::{Context, Poll};
 use axum::extract::connect_info;
 use axum::serve::IncomingStream;
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tonic::Extensions;
 use tonic::transport::server::Connected;
 
 use super::Presented;
 use super::accept::{Calls, Connection};
+use super::buffers::Buffers;
 use super::handshake::Handshakes;
 use super::tls::Tls;
+
+/// The most that one read returns. HTTP/1.1 doubles its buffer whenever a read fills it, up to 400
+/// KiB for each connection.
+const READ_BYTES_MAX: u64 = 16 << 10;
 
 /// A connection that can be served.
 pub(super) enum ReadyConnection {
@@ -80,7 +85,7 @@ impl AsyncRead for ReadyConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.io()?.poll_read(context, buffer)
+        Pin::new(&mut self.io()?.take(READ_BYTES_MAX)).poll_read(context, buffer)
     }
 }
 
@@ -128,6 +133,8 @@ pub(super) struct Client {
     address: Option<IpAddr>,
     /// Its calls that wait for their answers.
     pub(super) calls: Calls,
+    /// The memory of its requests and answers.
+    pub(super) buffers: Arc<Buffers>,
 }
 
 impl Client {
@@ -168,6 +175,7 @@ impl Connected for ReadyConnection {
             presented,
             address: address_of(connection),
             calls: connection.calls.clone(),
+            buffers: connection.buffers.clone(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The transport in production: servers, channels, reflection and HTTP. [`super::accept`] has the
 //! sockets, [`super::tls`] the certificates, and [`super::handshake`] makes connections ready.
 //! [`super::connect_protocol`] serves clients without gRPC, and [`super::tonic_errors`] adds
-//! details to errors that tonic creates.
+//! details to errors that tonic creates. [`super::buffers`] limits the memory of slow calls.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -21,6 +21,7 @@ use tonic::{Extensions, Request, Status};
 use tower_layer::{Identity as Plain, Stack};
 
 use super::accept::{Connections, Patience};
+use super::buffers::{CountingLayer, Pool, WINDOW_BYTES};
 use super::connect_protocol::ConnectLayer;
 use super::handshake::{Handshakes, Security, shared};
 use super::ready_connection::Client;
@@ -28,6 +29,7 @@ use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
 use super::{Health, Presented, Probe, Tls, TransportError, http};
 use crate::base::lifecycle::{Lifecycle, Phase};
+use crate::config::LimitsSection;
 use crate::metric_definitions;
 
 /// How often a silent connection is sent a ping, and how long the answer may take.
@@ -58,8 +60,11 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// trip, that allows 110 MB per second.
 const PEER_WINDOW_BYTES: u32 = 16 << 20;
 
+/// The least memory for the requests and answers of a port: a few of the largest messages.
+const POOL_BYTES_MIN: u64 = 16 << 20;
+
 /// The layers around the services of a port.
-type Wrapped = Stack<TonicErrorsLayer, Stack<ConnectLayer, Plain>>;
+type Wrapped = Stack<TonicErrorsLayer, Stack<ConnectLayer, Stack<CountingLayer, Plain>>>;
 
 /// A bound socket. It is bound before anything else starts, so that a port in use causes a clear
 /// error.
@@ -74,7 +79,7 @@ impl Listener {
     pub(crate) async fn bind(
         port: &'static str,
         address: SocketAddr,
-        connections_max: usize,
+        limits: &LimitsSection,
         tls: Option<&Tls>,
     ) -> Result<Self, TransportError> {
         let failed = |error: std::io::Error| TransportError::Listen {
@@ -84,8 +89,9 @@ impl Listener {
         let socket = bound(port, address, ADDRESS).await?;
         let address = socket.local_addr().map_err(failed)?;
         let patience = if port == "metrics" { SCRAPED } else { PATIENCE };
+        let pool = Pool::new(port, pool_bytes(port, limits));
         Ok(Listener {
-            connections: Connections::new(socket, port, connections_max, patience),
+            connections: Connections::new(socket, port, limits.max_connections, patience, pool),
             security: tls.map(|tls| Security {
                 tls: tls.clone(),
                 audience: match port {
@@ -102,6 +108,17 @@ impl Listener {
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
+}
+
+/// The memory for the requests that arrive at a port, and for its unread answers.
+fn pool_bytes(port: &str, limits: &LimitsSection) -> usize {
+    let parts = match port {
+        "client" => 1,
+        "peer" => 2,
+        _ => 4,
+    };
+    let bytes = (limits.in_flight_bytes_max() / parts).max(POOL_BYTES_MIN);
+    usize::try_from(bytes).unwrap_or(usize::MAX / 2)
 }
 
 /// Binds an address. If this machine does not have the address yet, waits for it.
@@ -142,13 +159,14 @@ pub(crate) fn peer_server() -> Server<Wrapped> {
 /// A server for clients, which may call it without gRPC. `message_bytes_max`: their largest
 /// message.
 pub(crate) fn public_server(message_bytes_max: usize) -> Server<Wrapped> {
-    server(Some(message_bytes_max))
+    server(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
 }
 
 fn server(message_bytes_max: Option<usize>) -> Server<Wrapped> {
     let public = message_bytes_max.is_some();
     Server::builder()
         .accept_http1(public)
+        .layer(CountingLayer { message_bytes_max })
         .layer(ConnectLayer { message_bytes_max })
         .layer(TonicErrorsLayer { public })
         .http2_keepalive_interval(Some(PING))
@@ -399,7 +417,9 @@ mod tests {
     #[tokio::test]
     async fn a_pause_between_two_scrapes_is_not_silence() {
         let any_port = "127.0.0.1:0".parse().unwrap();
-        let mut listener = Listener::bind("metrics", any_port, 16, None).await.unwrap();
+        let mut listener = Listener::bind("metrics", any_port, &LimitsSection::default(), None)
+            .await
+            .unwrap();
         let mut prometheus = tokio::net::TcpStream::connect(listener.address()).await.unwrap();
         let (mut connection, _) = listener.connections.next().await;
         prometheus.write_u8(7).await.unwrap();
@@ -411,7 +431,9 @@ mod tests {
     #[tokio::test]
     async fn an_old_connection_is_told_to_end() {
         let any_port = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener::bind("client", any_port, 16, None).await.unwrap();
+        let listener = Listener::bind("client", any_port, &LimitsSection::default(), None)
+            .await
+            .unwrap();
         let address = listener.address();
         let mut router = aging(public_server(4_096), Duration::from_millis(100));
         let router = router.add_service(Health::new().service());

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use holdfast_consensus::PeerTls;
 use holdfast_types::{Millis, SerialNumber};
-use tonic::Extensions;
 use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
+use tonic::{Extensions, Response};
 
 use super::{Expiry, Presented, Probe, Reread, Shown, TransportError};
 use crate::base::lifecycle::{Lifecycle, Phase};
 use crate::base::spans::RequestSpans;
-use crate::config::Config;
+use crate::config::{Config, LimitsSection};
 
 /// How often a silent connection is sent a ping, and how long the answer may take, as in
 /// production.
@@ -31,7 +31,7 @@ impl Listener {
     pub(crate) async fn bind(
         _port: &'static str,
         address: SocketAddr,
-        _connections_max: usize,
+        _limits: &LimitsSection,
         _tls: Option<&Tls>,
     ) -> Result<Self, TransportError> {
         Ok(Listener { address })
@@ -39,6 +39,27 @@ impl Listener {
 
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
+    }
+}
+
+/// Simulated connections count no bytes, so each answer has room.
+#[derive(Clone)]
+pub(crate) struct Backlog;
+
+/// The room of an answer.
+pub(crate) struct Charge;
+
+impl Backlog {
+    pub(crate) fn of(_extensions: &Extensions) -> Self {
+        Backlog
+    }
+
+    pub(crate) fn room_for(&self, _bytes: usize, _is_small: bool) -> Option<Charge> {
+        Some(Charge)
+    }
+
+    pub(crate) fn attach<T>(self, response: Response<T>) -> Response<T> {
+        response
     }
 }
 
