@@ -28,7 +28,10 @@ const BATCH: &str = "holdfast.v1.BatchService/Batch";
 const GET_ITEMS: &str = "holdfast.v1.ItemService/BatchGetItems";
 
 fn item_name(collection: &str, number: usize) -> String {
-    format!("{}/collections/{collection}/items/{number}", api::account_name("ann"))
+    format!(
+        "{}/collections/{collection}/items/{number}",
+        api::account_name("ann")
+    )
 }
 
 fn large_names() -> Vec<String> {

@@ -208,7 +208,7 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
         .iter()
         .map(outcome)
         .collect();
-    // The memory holds 16 of them, and more only once the first are read.
+    // The memory holds 66 of them, and more only once the first are read.
     let refused = outcomes.iter().filter(|outcome| *outcome == "OVERLOADED").count();
     assert!((1..=83).contains(&refused), "{refused}");
     assert_eq!(outcomes[99], "OK");

@@ -12,7 +12,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::codegen::http::{Request, Response};
@@ -33,7 +33,10 @@ async fn connect(address: &str, count: usize) -> Vec<TcpStream> {
     setrlimit(Resource::Nofile, files).unwrap();
     let mut sockets = Vec::new();
     for _ in 0..count {
-        sockets.push(TcpStream::connect(address).await.unwrap());
+        // Otherwise the kernel would take whole answers, as if their callers had read them.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(32 << 10).unwrap();
+        sockets.push(socket.connect(address.parse().unwrap()).await.unwrap());
     }
     sockets
 }
@@ -62,6 +65,7 @@ impl Stalled {
         for client in clients.iter().cycle().take(CALLS) {
             let head = Request::post(format!("http://{address}/{method}"))
                 .header("content-type", "application/grpc")
+                .header("grpc-timeout", "60S")
                 .header("holdfast-caller", "stories");
             let mut client = client.clone().ready().await.unwrap();
             let call = client.send_request(head.body(()).unwrap(), false);
@@ -153,7 +157,7 @@ pub(super) async fn unread_grpc_answers(
 
 fn json_head(method: &str, length: usize) -> String {
     format!(
-        "POST /{method} HTTP/1.1\r\nHost: node\r\nHoldfast-Caller: stories\r\n\
+        "POST /{method} HTTP/1.1\r\nHost: node\r\nHoldfast-Caller: stories\r\nConnect-Timeout-Ms: 60000\r\n\
          Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
     )
 }

@@ -245,8 +245,10 @@ pub struct ListenSection {
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsSection {
     /// Memory that this process should stay within, MiB. Half of it is for memory tables and the
-    /// block cache, and a quarter limits the bytes of requests in flight. Of what exceeds 128 MiB,
-    /// a sixteenth is for the newest log entries, and an eighth for recently read accounts.
+    /// block cache, and a quarter limits the bytes of requests in progress. Arriving requests and
+    /// unread answers may take another quarter on the client port, and less on the others. Beyond
+    /// that, stalled calls end with RESOURCE_EXHAUSTED. Of what exceeds 128 MiB, a sixteenth is for
+    /// the newest log entries, and an eighth for recently read accounts.
     /// Default: a quarter of the memory of the machine or container, and at least 512.
     pub memory_budget_mib: u64,
     /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are
