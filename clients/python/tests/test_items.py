@@ -3,7 +3,9 @@
 import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from enum import Enum
+from typing import Any, cast
+from uuid import UUID
 
 import pytest
 
@@ -15,6 +17,7 @@ from holdfast_client import (
     ConflictError,
     HoldfastError,
     InvalidArgumentError,
+    Secret,
 )
 
 pytestmark = [
@@ -28,6 +31,49 @@ HOUR = timedelta(hours=1)
 def ada(holdfast: Client) -> Account:
     holdfast.accounts.create(id="bob", username="bob")
     return holdfast.accounts.create(id="ada", username="ada", attributes={"old": 1})
+
+
+Named = Enum("Named", {"KEY": "named"}, type=str)
+
+
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [(b"c2lk", "c2lk"), (7, "7"), (UUID(int=1), str(UUID(int=1))), (Named.KEY, "named")],
+)
+def test_all_calls_read_a_key_alike(holdfast: Client, key: Any, text: str) -> None:
+    items, at = holdfast.items, ("ada", "sessions", key)
+    items.put(*at, 1, if_absent=True)
+    assert items.increment(*at) == 2
+    assert items.touch(ANY_ACCOUNT, "sessions", key, HOUR)
+    assert items.lookup("sessions", key) and items.get(*at)
+    assert [one.key for one in items.list("ada", "sessions", prefix=key)] == [text]
+    items.delete(ANY_ACCOUNT, "sessions", key)
+    assert items.lookup("sessions", text) is None
+
+
+@pytest.mark.parametrize("key", [b"\xffhush", "\ud800", 1.5, True, ["hush"], Secret("hush")])
+def test_all_calls_refuse_a_key_that_is_no_text(holdfast: Client, key: Any) -> None:
+    items, at = holdfast.items, ("ada", "sessions", key)
+    calls: list[Callable[[], object]] = [
+        lambda: items.get(*at),
+        lambda: items.put(*at, 1),
+        lambda: items.replace(*at, 1),
+        lambda: items.touch(*at, HOUR),
+        lambda: items.update(*at, lambda old: old),
+        lambda: items.increment(*at),
+        lambda: items.take(*at),
+        lambda: items.delete(*at),
+        lambda: items.delete(ANY_ACCOUNT, "sessions", key),
+        lambda: items.lookup("sessions", key),
+        lambda: items.take_by_key("sessions", key),
+        lambda: list(items.list("ada", "sessions", prefix=key)),
+        lambda: holdfast.transaction().require_absent(*at),
+    ]
+    for call in calls:
+        with pytest.raises((TypeError, ValueError)) as refused:
+            call()
+        assert "hush" not in repr(refused.value)
+    assert items.lookup("sessions", cast(str, None)) is None
 
 
 def test_a_session_keeps_its_expiry_and_never_comes_back(holdfast: Client) -> None:

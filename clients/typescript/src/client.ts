@@ -20,8 +20,8 @@ import * as v1 from "./gen/v1.js";
 import { Items } from "./items.js";
 import { Logins } from "./logins.js";
 import { warn } from "./observe.js";
-import { Secret } from "./secrets.js";
 import { Transaction } from "./transaction.js";
+import { keyOf } from "./values.js";
 
 type Request<M extends DescMethod> = MessageInitShape<M["input"]>;
 type Response<M extends DescMethod> = MessageShape<M["output"]>;
@@ -132,17 +132,12 @@ export class Client {
 
   /** The name of an account, a collection or an item, for requests. */
   name(accountId: string, collection?: string, key?: string): string {
-    // A template would turn it into the same text for all callers.
-    check(
-      !((key as unknown) instanceof Secret),
-      "a key must be a string: use the text() of a Secret",
-    );
     // Such a part could turn the name into that of something else.
     if (accountId.includes("/")) throw invalid("account_id", "must not contain a slash");
     if (collection?.includes("/")) throw invalid("collection", "must not contain a slash");
     const account = `${this.realm}/accounts/${accountId}`;
     const parent = collection === undefined ? account : `${account}/collections/${collection}`;
-    return key === undefined ? parent : `${parent}/items/${key}`;
+    return key === undefined ? parent : `${parent}/items/${keyOf(key)}`;
   }
 
   /** Closes the connections. Idle ones do not keep the process alive. */

@@ -15,6 +15,7 @@ import {
   expiryOf,
   type Item,
   itemOf,
+  keyOf,
   type OwnedItem,
   ttlOf,
 } from "./values.js";
@@ -184,7 +185,11 @@ export class Items {
     collection: string,
     { prefix, pageSize, ...options }: Options & { prefix?: string; pageSize?: number } = {},
   ): AsyncGenerator<Item> {
-    const request = { parent: this.#client.name(accountId, collection), prefix, pageSize };
+    const request = {
+      parent: this.#client.name(accountId, collection),
+      prefix: keyOf(prefix),
+      pageSize,
+    };
     for await (const page of this.#client.pages(method.listItems, request, options)) {
       yield* page.items.map(itemOf);
     }
@@ -196,7 +201,7 @@ export class Items {
     key: string,
     options: Options = {},
   ): Promise<OwnedItem | undefined> {
-    const request = { parent: this.#client.realm, collection, key };
+    const request = { parent: this.#client.realm, collection, key: keyOf(key) };
     return this.#client
       .call(method.lookupItem, request, options)
       .then(owned, absentOrMalformed("key"));

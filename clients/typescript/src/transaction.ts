@@ -7,7 +7,7 @@ import type { Client } from "./client.js";
 import { check } from "./config.js";
 import { Edit } from "./edit.js";
 import * as v1 from "./gen/v1.js";
-import { type Account, contentOf, type Expiry, expiryOf } from "./values.js";
+import { type Account, contentOf, type Expiry, expiryOf, keyOf } from "./values.js";
 
 type Change = MessageInitShape<typeof v1.ItemWriteSchema>["change"];
 type Terms = Expiry & { etag?: string };
@@ -149,7 +149,7 @@ export class Transaction {
   }
 
   #require([accountId, collection, key]: At, expected: v1.ItemCondition["expected"]): this {
-    const condition = create(v1.ItemConditionSchema, { collection, key, expected });
+    const condition = create(v1.ItemConditionSchema, { collection, key: keyOf(key), expected });
     this.#part(accountId).conditions.push(condition);
     return this;
   }
@@ -158,7 +158,7 @@ export class Transaction {
     // A misspelled condition or bound would be none.
     check(Object.keys(rest).length === 0, `this step has no option ${Object.keys(rest)}`);
     const [accountId, collection, key] = at;
-    const write = { collection, key, change, ...expiryOf({ ttlMs, expireTime }) };
+    const write = { collection, key: keyOf(key), change, ...expiryOf({ ttlMs, expireTime }) };
     this.#part(accountId).writes.push(create(v1.ItemWriteSchema, write));
     return etag === undefined ? this : this.requireEtag(...at, etag);
   }

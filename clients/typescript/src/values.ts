@@ -1,5 +1,6 @@
 // Accounts and items with plain JavaScript values.
 
+import { isUtf8 } from "node:buffer";
 import { inspect, types } from "node:util";
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import {
@@ -11,7 +12,7 @@ import {
 import { check } from "./config.js";
 import * as v1 from "./gen/v1.js";
 import { isPlain, parse, stringify } from "./json.js";
-import { IS_ITEM } from "./secrets.js";
+import { IS_ITEM, Secret } from "./secrets.js";
 
 /** The value of an attribute. A `bigint` is a 64-bit integer, and a `number` is a double. */
 export type Value = string | bigint | number | boolean | Uint8Array | Date | string[];
@@ -133,6 +134,20 @@ export function itemOf({
 
 export function ttlOf(ms: number | undefined) {
   return ms === undefined ? undefined : durationFromMs(ms);
+}
+
+/**
+ * The text of an item's key. A template would give many keys the same text, such as `null`,
+ * `[object Object]`, or U+FFFD for each byte that is not UTF-8.
+ */
+export function keyOf(key: unknown): string {
+  check(!(key instanceof Secret), "a key must be a string: use the text() of a Secret");
+  // A missing cookie finds nothing in `lookup`, and other calls fail.
+  if (key === undefined || key === null) return "";
+  if (typeof key === "bigint" || Number.isSafeInteger(key)) return String(key);
+  if (Buffer.isBuffer(key) && isUtf8(key)) return key.toString();
+  check(typeof key === "string", "a key must be a string: write binary data in hex or Base64");
+  return key;
 }
 
 /** How an item holds this value. */

@@ -18,6 +18,51 @@ async function start(t) {
   return client;
 }
 
+test("all calls read a key alike", async (t) => {
+  const { items } = await start(t);
+  for (const key of /** @type {any[]} */ ([Buffer.from("c2lk"), 7, 8n, "\u{1F600}"])) {
+    await items.put("ada", "sessions", key, 1, { ifAbsent: true });
+    assert.equal(await items.increment("ada", "sessions", key), 2n);
+    assert.equal((await items.lookup("sessions", key))?.item.key, String(key));
+    await items.delete(ANY_ACCOUNT, "sessions", key);
+    assert.equal(await items.lookup("sessions", String(key)), undefined);
+  }
+});
+
+test("all calls refuse a key that would share its text with another", async (t) => {
+  const client = await start(t);
+  const { items } = client;
+  /** @type {((key: any) => Promise<unknown>)[]} */
+  const calls = [
+    (key) => items.increment("ada", "sessions", key),
+    (key) => items.get("ada", "sessions", key),
+    (key) => items.put("ada", "sessions", key, 1),
+    (key) => items.replace("ada", "sessions", key, 1),
+    (key) => items.touch("ada", "sessions", key, HOUR),
+    (key) => items.update("ada", "sessions", key, (old) => old),
+    (key) => items.take("ada", "sessions", key),
+    (key) => items.takeByKey("sessions", key),
+    (key) => items.delete("ada", "sessions", key),
+    (key) => items.delete(ANY_ACCOUNT, "sessions", key),
+    async (key) => client.transaction().requireAbsent("ada", "sessions", key).commit(),
+  ];
+  for (const key of /** @type {any[]} */ ([
+    Buffer.of(0xff),
+    Uint8Array.of(1),
+    {},
+    ["a"],
+    2 ** 53,
+  ])) {
+    for (const call of calls) await assert.rejects(call(key), /TypeError: a key must be/);
+    await assert.rejects(items.lookup("sessions", key), /a key must be/);
+    await assert.rejects(items.list("ada", "sessions", { prefix: key }).next(), /a key must be/);
+  }
+  for (const key of /** @type {any[]} */ ([null, undefined])) {
+    for (const call of calls) await assert.rejects(call(key), /InvalidArgumentError/);
+    assert.equal(await items.lookup("sessions", key), undefined);
+  }
+});
+
 test("a session keeps its expiry, and never comes back", async (t) => {
   const { accounts, items } = await start(t);
   const at = /** @type {const} */ ([ANY_ACCOUNT, "sessions", "hush"]);

@@ -20,6 +20,7 @@ from ._items import AsyncItems
 from ._logins import AsyncLogins
 from ._observe import log
 from ._transaction import AsyncTransaction
+from ._values import key_of
 
 R = TypeVar("R")
 
@@ -102,9 +103,10 @@ class AsyncClient:
         for field, part in (("account_id", account_id), ("collection", collection or "")):
             if "/" in part:
                 raise invalid(field, "must not contain a slash")
-        name = f"{self.realm}/accounts/{account_id}"
-        name += "" if collection is None else f"/collections/{collection}"
-        return name if key is None else f"{name}/items/{key}"
+        # Unlike a format, `+` takes the value of an Enum, as the fields of a request do.
+        name = self.realm + "/accounts/" + account_id
+        name += "" if collection is None else "/collections/" + collection
+        return name if key is None else f"{name}/items/{key_of(key)}"
 
     async def close(self) -> None:
         self._caller.close()

@@ -8,7 +8,7 @@ from . import _json, v1
 from ._calls import Options
 from ._errors import ConflictError, NotFoundError, invalid
 from ._typed import Rounds, Typed, awaited, found
-from ._values import Item, OwnedItem, content_of, expiry_of
+from ._values import Item, OwnedItem, content_of, expiry_of, key_of
 
 ANY_ACCOUNT = "-"
 """Stands for the owner of a unique key in `take`, `replace`, `touch` and `delete`."""
@@ -28,7 +28,9 @@ class AsyncItems(Typed):
         self, collection: str, key: str, **options: Unpack[Options]
     ) -> OwnedItem | None:
         """Finds an item in a collection with unique keys. A malformed key finds nothing."""
-        request = v1.LookupItemRequest(parent=self._client.realm, collection=collection, key=key)
+        request = v1.LookupItemRequest(
+            parent=self._client.realm, collection=collection, key=key_of(key)
+        )
         return _owned(await found(self._client.call(request, **options), "key"))
 
     async def put(
@@ -182,7 +184,7 @@ class AsyncItems(Typed):
         **options: Unpack[Options],
     ) -> AsyncGenerator[Item, None]:
         parent = self._client.name(account_id, collection)
-        request = v1.ListItemsRequest(parent=parent, prefix=prefix, page_size=page_size)
+        request = v1.ListItemsRequest(parent=parent, prefix=key_of(prefix), page_size=page_size)
         async for page in self._client.pages(request, **options):
             for item in page.items:
                 yield Item.of(item)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 from . import v1
 from ._calls import Options
 from ._edit import Edit
-from ._values import Account, content_of, expiry_of
+from ._values import Account, content_of, expiry_of, key_of
 
 if TYPE_CHECKING:
     from ._async import AsyncClient
@@ -91,16 +91,13 @@ class Steps:
         return self
 
     def require_exists(self, account_id: str, collection: str, key: str) -> Self:
-        self._part(account_id).conditions.add(collection=collection, key=key, exists=True)
-        return self
+        return self._require(account_id, collection, key, exists=True)
 
     def require_absent(self, account_id: str, collection: str, key: str) -> Self:
-        self._part(account_id).conditions.add(collection=collection, key=key, exists=False)
-        return self
+        return self._require(account_id, collection, key, exists=False)
 
     def require_etag(self, account_id: str, collection: str, key: str, etag: str) -> Self:
-        self._part(account_id).conditions.add(collection=collection, key=key, etag=etag)
-        return self
+        return self._require(account_id, collection, key, etag=etag)
 
     def require_unchanged(self, read: Account) -> Self:
         if not read.etag or read.message.name != self._client.name(read.id):
@@ -141,8 +138,13 @@ class Steps:
             self._parts[account_id] = v1.TransactionPart(name=self._client.name(account_id))
         return self._parts[account_id]
 
+    def _require(self, id: str, collection: str, key: str, **expected: Any) -> Self:
+        condition = v1.ItemCondition(collection=collection, key=key_of(key), **expected)
+        self._part(id).conditions.append(condition)
+        return self
+
     def _write(self, id: str, collection: str, key: str, etag: str | None, **fields: Any) -> Self:
-        write = v1.ItemWrite(collection=collection, key=key, **fields)
+        write = v1.ItemWrite(collection=collection, key=key_of(key), **fields)
         if etag is not None:
             self.require_etag(id, collection, key, etag)
         self._part(id).writes.append(write)

@@ -1,9 +1,11 @@
 """Accounts and items with plain Python values."""
 
+import contextlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Self
+from uuid import UUID
 
 from . import _json, v1
 
@@ -90,6 +92,26 @@ class OwnedItem:
     def is_active(self) -> bool:
         """Accept a session only if this is true."""
         return self.account_state == v1.ACCOUNT_STATE_ACTIVE
+
+
+def key_of(key: Any) -> Any:
+    """The text of an item's key. Names and fields would each convert other types in their own way.
+
+    None stays, as for a missing cookie: it finds nothing in `lookup`, and other calls fail.
+    """
+    if key is None:
+        return None
+    if isinstance(key, str):
+        # A member of an Enum would print as its name.
+        return str.__str__(key)
+    if isinstance(key, bytes):
+        # That error would carry the key.
+        with contextlib.suppress(UnicodeDecodeError):
+            return key.decode()
+        raise ValueError("a key of bytes must be UTF-8: write binary data in hex or Base64")
+    if type(key) is int or isinstance(key, UUID):
+        return str(key)
+    raise TypeError(f"a key must be a str, not {type(key).__name__}: convert it to text")
 
 
 def content_of(value: Any) -> dict[str, Any]:

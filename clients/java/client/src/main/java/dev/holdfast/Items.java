@@ -21,6 +21,7 @@ import dev.holdfast.v1.UpdateItemResponse;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -236,7 +237,7 @@ public final class Items {
     var request =
         ListItemsRequest.newBuilder()
             .setParent(parent(accountId))
-            .setPrefix(prefix)
+            .setPrefix(checked(prefix))
             .setPageSize(1_000)
             .build();
     return holdfast
@@ -244,20 +245,35 @@ public final class Items {
         .map(Item::new);
   }
 
+  /** Refuses a key that would reach the node as another one: "null", or with a "?" in it. */
+  static String checked(String key) {
+    if (!isText(key)) {
+      throw new IllegalArgumentException(
+          "a key must not contain half a surrogate pair; write binary data in hex or Base64");
+    }
+    return key;
+  }
+
+  private static boolean isText(String key) {
+    return Objects.requireNonNull(key, "a key must not be null")
+        .codePoints()
+        .noneMatch(point -> Character.getType(point) == Character.SURROGATE);
+  }
+
   /** A write with the expiry of this view. */
   ItemWrite.Builder value(String key) {
-    return expiry.toBuilder().setCollection(collection).setKey(key);
+    return expiry.toBuilder().setCollection(collection).setKey(checked(key));
   }
 
   ItemWrite.Builder deletion(String key) {
-    return ItemWrite.newBuilder().setCollection(collection).setKey(key).setDelete(true);
+    return ItemWrite.newBuilder().setCollection(collection).setKey(checked(key)).setDelete(true);
   }
 
   /** The condition of this view, or none. */
   List<ItemCondition> conditions(String key) {
     return condition == null
         ? List.of()
-        : List.of(condition.toBuilder().setCollection(collection).setKey(key).build());
+        : List.of(condition.toBuilder().setCollection(collection).setKey(checked(key)).build());
   }
 
   private Pending<Optional<Item>> getting(String accountId, String key) {
@@ -272,7 +288,7 @@ public final class Items {
         LookupItemRequest.newBuilder()
             .setParent(holdfast.realmName())
             .setCollection(collection)
-            .setKey(key);
+            .setKey(isText(key) ? key : "");
     return holdfast
         .start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true)
         .absentIfInvalid("key")
@@ -388,6 +404,6 @@ public final class Items {
   }
 
   private String name(String accountId, String key) {
-    return parent(accountId) + "/items/" + key;
+    return parent(accountId) + "/items/" + checked(key);
   }
 }

@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
@@ -47,6 +48,31 @@ class ItemsTest {
     credit = client.items("credit");
     client.accounts().create("ada", draft -> {});
     client.accounts().create("bob", draft -> {});
+  }
+
+  @Test
+  void noKeyStandsForAnotherOne() {
+    List<Consumer<String>> calls =
+        List.of(
+            key -> sessions.get("ada", key),
+            key -> sessions.put("ada", key, "2"),
+            key -> sessions.replace(Items.ANY_ACCOUNT, key, "2"),
+            key -> sessions.touch("ada", key, Duration.ofHours(1)),
+            key -> sessions.update("ada", key, old -> "2"),
+            key -> sessions.increment("ada", key, 1),
+            key -> sessions.take(key),
+            key -> sessions.delete("ada", key),
+            key -> sessions.delete(Items.ANY_ACCOUNT, key),
+            key -> sessions.list("ada", key),
+            key -> holdfast.transaction().requireExists(sessions, "ada", key));
+    List<String> keys = List.of("a?", "a\uD83D\uDE00", "null");
+    keys.forEach(key -> sessions.put("ada", key, "1"));
+    for (Consumer<String> call : calls) {
+      assertThrows(NullPointerException.class, () -> call.accept(null));
+      assertThrows(IllegalArgumentException.class, () -> call.accept("a\uD83D"));
+    }
+    assertEquals(Optional.empty(), sessions.lookup("a\uD83D"));
+    keys.forEach(key -> assertEquals("1", sessions.get("ada", key).orElseThrow().json()));
   }
 
   private Item session() {
