@@ -7,7 +7,9 @@ use std::time::Duration;
 use holdfast_tests::{eventually, skip};
 use serde_json::{Value, json};
 
-use super::helm::{Helm, NAMESPACE, NEW_CLUSTER, TOKEN, list, named, of_kind, succeeded, text};
+use super::helm::{Helm, NAMESPACE, NEW_CLUSTER, ONE_REGION, TOKEN, list, named, of_kind, succeeded, text};
+use super::machines::Machines;
+use super::pods::{NO_BUCKET, VOTERS};
 use super::process::Process;
 use crate::certificates::Authority;
 
@@ -213,6 +215,53 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
     harmful_changes_are_refused(&helm);
     a_restore_keeps_its_claim(&helm).await;
     claims_outlast_the_release(&helm);
+}
+
+/// Real nodes without data run beside the API server. Its objects decide what the job sees.
+#[tokio::test]
+async fn no_rollback_founds_a_cluster() {
+    let mut machines = match Helm::new(&SERVERS) {
+        Ok(helm) => Machines::new(helm),
+        Err(why) => return skip("no_rollback_founds_a_cluster", &why),
+    };
+    machines.helm.values = ONE_REGION;
+    let authority = Authority::new(machines.helm.address, "1d");
+    let _servers = start(&machines.helm, &authority).await;
+    prepare(&machines.helm);
+    machines.install(NO_BUCKET);
+    machines.start_all(&VOTERS);
+    let mut after = |steps: &[&str]| {
+        for step in steps {
+            match step.split_once(' ').unwrap() {
+                ("release", verb) => drop(succeeded(machines.helm.release(verb, NO_BUCKET))),
+                (program, args) => drop(
+                    machines
+                        .helm
+                        .succeed(program, &args.split(' ').collect::<Vec<_>>()),
+                ),
+            }
+        }
+        assert_eq!(names(&machines.helm, "jobs"), "job.batch/holdfast-init\n");
+        machines.stored = get(&machines.helm, "secrets,configmaps");
+        succeeded(machines.run_job("init")).stdout
+    };
+    let (install, uninstall) = ("release install", "helm uninstall holdfast");
+    let (upgrade, rollback) = (
+        "release upgrade --no-hooks",
+        "helm rollback holdfast 1 --no-hooks",
+    );
+    let pruning = format!("{rollback} --history-max=2");
+    for steps in [
+        &[install, "kubectl delete job holdfast-init", rollback][..],
+        &[upgrade, rollback],
+        &[upgrade, &pruning],
+    ] {
+        let log = after(steps);
+        assert!(log.contains("nothing is founded"), "{steps:?}: {log}");
+    }
+    // The nodes are still empty, and a new release founds again.
+    let log = after(&[uninstall, install]);
+    assert!(log.contains("created cluster"), "{log}");
 }
 
 fn harmful_changes_are_refused(helm: &Helm) {

@@ -4,6 +4,7 @@
 //! own, and the volumes become directories.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -77,6 +78,8 @@ pub(super) struct Machines {
     authority: Authority,
     /// What was rendered last.
     objects: Vec<Value>,
+    /// The Secrets and ConfigMaps of an API server, if the test has one.
+    pub(super) stored: Vec<Value>,
     pub(super) helm: Helm,
 }
 
@@ -88,6 +91,7 @@ impl Machines {
             addresses: BTreeMap::new(),
             authority: Authority::new(helm.address, "90d"),
             objects: Vec::new(),
+            stored: Vec::new(),
             helm,
         }
     }
@@ -193,6 +197,17 @@ impl Machines {
         for volume in list(&pod.spec["volumes"]) {
             let directory = self.volume(pod, text(&volume["name"]));
             for source in list(&volume["projected"]["sources"]) {
+                if let Some(files) = self.optional_files(source) {
+                    for (path, exists) in files {
+                        let file = directory.join(path);
+                        if exists {
+                            fs::write(file, "").unwrap();
+                        } else if file.exists() {
+                            fs::remove_file(file).unwrap();
+                        }
+                    }
+                    continue;
+                }
                 if let Some(name) = source["configMap"]["name"].as_str() {
                     for (file, content) in named(&pod.objects, "ConfigMap", name)["data"]
                         .as_object()
@@ -207,13 +222,36 @@ impl Machines {
                 }
             }
         }
-        let mut command = self.command(pod);
+        let mut command = match list(&pod.container()["command"]) {
+            [] => self.command(pod, binary()),
+            [program, before @ ..] => {
+                let mut command = self.command(pod, text(program));
+                for word in before.iter().map(text) {
+                    match word {
+                        "holdfast" => command.arg(binary()),
+                        _ => command.arg(self.local(pod, word)),
+                    };
+                }
+                command
+            }
+        };
         command.args(
             list(&pod.container()["args"])
                 .iter()
                 .map(|arg| self.local(pod, text(arg))),
         );
         command
+    }
+
+    /// The files of a source that may be absent, and whether the API server has each.
+    fn optional_files<'s>(&self, source: &'s Value) -> Option<Vec<(&'s str, bool)>> {
+        let (kind, source) = [("Secret", &source["secret"]), ("ConfigMap", &source["configMap"])]
+            .into_iter()
+            .find(|(_, source)| source["optional"] == true)?;
+        let found = of_kind(&self.stored, kind).find(|object| object["metadata"]["name"] == source["name"]);
+        let has = |item: &Value| found.is_some_and(|object| !object["data"][text(&item["key"])].is_null());
+        let items = list(&source["items"]).iter();
+        Some(items.map(|item| (text(&item["path"]), has(item))).collect())
     }
 
     /// Runs the pod of the Job or CronJob whose name begins like this, after that of the release.
@@ -253,9 +291,9 @@ impl Machines {
         fs::remove_dir_all(self.volume(&self.pods[&id], "data")).unwrap();
     }
 
-    /// The program with the environment of a pod.
-    fn command(&self, pod: &Pod) -> Command {
-        let mut command = Command::new(binary());
+    /// A program with the environment of a pod.
+    fn command(&self, pod: &Pod, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
         command.env_clear().stdin(Stdio::null());
         for (name, value) in pod.environment() {
             command.env(name, self.local(pod, &value));
@@ -265,7 +303,7 @@ impl Machines {
 
     /// What `kubectl exec POD -- holdfast LINE` does.
     pub(super) fn exec(&self, id: u64, line: &str) -> CommandOutput {
-        self.command(&self.pods[&id])
+        self.command(&self.pods[&id], binary())
             .args(line.split(' '))
             .output()
             .unwrap()

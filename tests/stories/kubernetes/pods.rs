@@ -9,10 +9,11 @@ use super::helm::{Helm, NEW_CLUSTER, ONE_REGION, list, succeeded};
 use super::machines::{Machines, number};
 
 /// No test can reach the bucket of the values.
-const NO_BUCKET: &str = "backup.bucket=,backup.keySecret=,backup.environmentSecret=,backup.verify.schedule=";
+pub(super) const NO_BUCKET: &str =
+    "backup.bucket=,backup.keySecret=,backup.environmentSecret=,backup.verify.schedule=";
 const FOLDER: &str = "backup.bucket=,backup.environmentSecret=,backup.claim=shared,\
     config.backup.log_interval_seconds=1,backup.verify.args={--output=json}";
-const VOTERS: [u64; 3] = [10, 20, 30];
+pub(super) const VOTERS: [u64; 3] = [10, 20, 30];
 
 #[track_caller]
 fn refused(output: &CommandOutput, code: i32, words: &str) {

@@ -79,9 +79,13 @@ env:
   {{- with $values.extraEnv }}{{ toYaml . | nindent 2 }}{{ end }}
 {{- end -}}
 
-{{/* Takes the root context and the ConfigMap with node.toml, if any. Gives all volumes but data. */}}
+{{/*
+Takes the root context, the ConfigMap with node.toml, if any, and further sources of /etc/holdfast.
+Gives all volumes but data.
+*/}}
 {{- define "holdfast.volumes" -}}
-{{- $configMap := last . -}}
+{{- $configMap := index . 1 -}}
+{{- $sources := last . -}}
 {{- with first . -}}
 - name: config
   projected:
@@ -107,6 +111,7 @@ env:
       {{- range .Values.extraSecrets }}
       - secret: { name: {{ quote . }} }
       {{- end }}
+      {{- with $sources }}{{ toYaml . | nindent 6 }}{{ end }}
 - { name: tmp, emptyDir: {} }
 {{- with .Values.backup.claim }}
 - name: backups
@@ -138,6 +143,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 Takes the root context, the layout and a job. Gives the spec of a Job that runs the program.
 
   args              its arguments
+  command           what runs instead of the program
+  sources           further sources of /etc/holdfast
   retries           how often it is repeated after a failure; default 0
   node, configMap   the node whose settings it gets, and where they are
   data, group       the source of its volume named data, and the group whose zone and resources it gets
@@ -161,6 +168,9 @@ template:
     {{- include "holdfast.pod" (list $root ($job.group).zone) | nindent 4 }}
     containers:
       - name: holdfast
+        {{- with $job.command }}
+        command: {{ toJson . }}
+        {{- end }}
         args: {{ toJson $job.args }}
         resources: {{- toYaml $resources | nindent 10 }}
         {{- include "holdfast.container" (list $root (index . 1) $job.data) | nindent 8 }}
@@ -168,7 +178,7 @@ template:
           - { name: HOLDFAST_NODE__ID, value: {{ int .id | quote }} }
           - { name: HOLDFAST_NODE__HOST, value: {{ quote .host }} }
           {{- end }}
-    volumes: {{- include "holdfast.volumes" (list $root $job.configMap) | nindent 6 }}
+    volumes: {{- include "holdfast.volumes" (list $root $job.configMap $job.sources) | nindent 6 }}
       {{- with $job.data }}
       - name: data
         {{- toYaml . | nindent 8 }}

@@ -90,7 +90,7 @@ spec:
             timeoutSeconds: 2
           resources: {{- $group.resources | default .Values.resources | toYaml | nindent 12 }}
         {{- with .Values.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
-      volumes: {{- include "holdfast.volumes" (list . $name) | nindent 8 }}
+      volumes: {{- include "holdfast.volumes" (list . $name list) | nindent 8 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
