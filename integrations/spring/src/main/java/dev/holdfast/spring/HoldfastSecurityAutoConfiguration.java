@@ -1,16 +1,18 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.Holdfast;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.context.annotation.Bean;
-import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.util.function.SingletonSupplier;
 
 /**
- * Lets Spring Security check passwords against Holdfast. There is no {@code UserDetailsService},
- * because Spring would check its hashes without the lockout and the second factors.
+ * Lets Spring Security check passwords against Holdfast, with the lockout and the second factors.
+ * {@link DaoProviders} keeps a {@code UserDetailsService} from becoming a way around those.
  */
 @AutoConfiguration(
     after = HoldfastAutoConfiguration.class,
@@ -27,8 +29,20 @@ public class HoldfastSecurityAutoConfiguration {
   }
 
   @Bean
-  AuthenticationProvider holdfastAuthenticationProvider(
-      Holdfast holdfast, AccountAuthorities authorities, HoldfastProperties properties) {
-    return new PasswordLogins(holdfast, authorities, properties.security().failureTime());
+  PasswordLogins holdfastAuthenticationProvider(
+      Holdfast holdfast,
+      AccountAuthorities authorities,
+      HoldfastProperties properties,
+      ObjectProvider<CompromisedPasswordChecker> checkers) {
+    return new PasswordLogins(
+        holdfast,
+        authorities,
+        properties.security().failureTime(),
+        checkers.orderedStream().toArray(CompromisedPasswordChecker[]::new));
+  }
+
+  @Bean
+  static DaoProviders holdfastDaoProviders(ObjectProvider<PasswordLogins> logins) {
+    return new DaoProviders(SingletonSupplier.of(logins::getObject));
   }
 }

@@ -9,8 +9,8 @@ import org.springframework.session.Session;
 
 /** One request's copy of a session. It knows what the request has changed. */
 public final class HoldfastSession implements Session {
-  /** The item that this copy is based on. */
-  record Stored(String accountId, String key, String etag, Instant accessTime) {}
+  /** The item that this copy is based on, and its account's revision at the last check. */
+  record Stored(String accountId, String key, String etag, Instant accessTime, long revision) {}
 
   /** The longest life of an item. */
   private static final Duration TTL_MAX = Duration.ofDays(3_650);
@@ -18,6 +18,7 @@ public final class HoldfastSession implements Session {
   private final MapSession values;
   private final Set<String> changed = new HashSet<>();
   private boolean hasNewInterval;
+  private boolean hasNewRevision;
   private Stored stored;
 
   HoldfastSession(MapSession values, Stored stored) {
@@ -37,13 +38,19 @@ public final class HoldfastSession implements Session {
   }
 
   synchronized boolean isChanged() {
-    return hasNewInterval || !changed.isEmpty();
+    return hasNewInterval || hasNewRevision || !changed.isEmpty();
+  }
+
+  /** The next save must store the revision, before the checked changes leave the history. */
+  synchronized void markNewRevision() {
+    hasNewRevision = true;
   }
 
   synchronized void saved(Stored now) {
     stored = now;
     changed.clear();
     hasNewInterval = false;
+    hasNewRevision = false;
   }
 
   /** Takes over what another request has saved, except for what this one has changed. */

@@ -6,10 +6,12 @@ import static org.springframework.security.web.context.HttpSessionSecurityContex
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Items;
+import dev.holdfast.MergeCheck;
 import dev.holdfast.OwnedItem;
 import dev.holdfast.Transaction;
 import dev.holdfast.passwords.Hashing;
 import dev.holdfast.spring.HoldfastSession.Stored;
+import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountState;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
@@ -121,22 +123,45 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
     if (found == null) {
       return null;
     }
-    MapSession values;
+    SessionCodec.Decoded decoded;
     try {
-      values = codec.decode(id, found.item().data());
+      decoded = codec.decode(id, found.item().data());
     } catch (IOException unreadable) {
       LOG.log(Level.WARNING, "cannot read a session of " + found.accountId() + ": " + unreadable);
       return null;
     }
+    MapSession values = decoded.values();
     // The owner differs if a merge has moved the item.
-    if (!ownerOf(values).equals(found.accountId()) || !mayGoOn(found) || wasReset(values)) {
+    boolean isValid =
+        ownerOf(values).equals(found.accountId()) && mayGoOn(found) && !wasReset(values);
+    Optional<Long> revision = isValid ? checkMerges(found.accountId(), decoded) : Optional.empty();
+    if (revision.isEmpty()) {
       items.delete(Items.ANY_ACCOUNT, key);
       return null;
     }
     Instant accessTime = found.item().updateTime();
     values.setLastAccessedTime(accessTime);
-    return new HoldfastSession(
-        values, new Stored(found.accountId(), key, found.item().etag(), accessTime));
+    var session =
+        new HoldfastSession(
+            values,
+            new Stored(found.accountId(), key, found.item().etag(), accessTime, revision.get()));
+    if (revision.get() != decoded.revision()) {
+      session.markNewRevision();
+    }
+    return session;
+  }
+
+  /** Returns the account's revision, or nothing if the session may be another person's by now. */
+  private Optional<Long> checkMerges(String owner, SessionCodec.Decoded session) {
+    if (owner.equals(properties.guestAccount())) {
+      return Optional.of(0L);
+    }
+    MergeCheck check = MergeCheck.since(holdfast, owner, session.revision());
+    // A session of release 0.4.0 has only its time of creation to go by.
+    Instant known = session.revision() > 0 ? Instant.MIN : session.values().getCreationTime();
+    return check.undoneBy().filter(time -> !time.isBefore(known)).isPresent()
+        ? Optional.empty()
+        : Optional.of(check.revision());
   }
 
   /** Each read checks this, so a reset needs no second write that could fail or come too early. */
@@ -190,20 +215,29 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
     String key = keyOf(session.getId());
     Duration ttl = HoldfastSession.ttl(session);
     Instant now = session.getLastAccessedTime();
+    boolean hasNewOwner = old == null || !old.accountId().equals(owner);
+    long revision = hasNewOwner ? revisionOf(owner) : old.revision();
     Optional<String> etag = Optional.empty();
-    if (old == null || !old.accountId().equals(owner) || !old.key().equals(key)) {
-      etag = Optional.of(place(session, owner, key));
+    if (hasNewOwner || !old.key().equals(key)) {
+      etag = Optional.of(place(session, owner, key, codec.encode(session, revision)));
     } else if (session.isChanged()) {
-      etag =
-          items.ifMatch(old.etag()).expiringAfter(ttl).replace(owner, key, codec.encode(session));
+      byte[] data = codec.encode(session, revision);
+      etag = items.ifMatch(old.etag()).expiringAfter(ttl).replace(owner, key, data);
     } else if (now.isAfter(old.accessTime().plus(ttl.dividedBy(EXTENSIONS_MAX)))) {
       etag = items.ifMatch(old.etag()).touch(owner, key, ttl);
     }
-    etag.ifPresent(written -> session.saved(new Stored(owner, key, written, now)));
+    etag.ifPresent(written -> session.saved(new Stored(owner, key, written, now, revision)));
+  }
+
+  /** Nobody logs in as the guest account. For an absent account, the write fails. */
+  private long revisionOf(String owner) {
+    return owner.equals(properties.guestAccount())
+        ? 0
+        : holdfast.accounts().get(owner).map(Account::getRevision).orElse(0L);
   }
 
   /** Creates or moves the item, and returns its etag. */
-  private String place(HoldfastSession session, String owner, String key) {
+  private String place(HoldfastSession session, String owner, String key, byte[] data) {
     if (owner.equals(properties.guestAccount())) {
       guests.prepare();
     }
@@ -212,7 +246,7 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
     if (old != null) {
       move.delete(items.ifMatch(old.etag()), old.accountId(), old.key());
     }
-    move.put(items.expiringAfter(HoldfastSession.ttl(session)), owner, key, codec.encode(session));
+    move.put(items.expiringAfter(HoldfastSession.ttl(session)), owner, key, data);
     return move.commit().itemEtags().get(owner);
   }
 

@@ -4,19 +4,26 @@ import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.LoginRecord;
+import dev.holdfast.Logins;
 import dev.holdfast.Proof;
 import dev.holdfast.StoredCredential;
 import dev.holdfast.passwords.Passwords;
 import java.lang.System.Logger.Level;
+import java.lang.ref.WeakReference;
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.AbstractUserDetailsAuthenticationProvider;
+import org.springframework.security.authentication.password.CompromisedPasswordChecker;
+import org.springframework.security.authentication.password.CompromisedPasswordException;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.UserCache;
 import org.springframework.security.core.userdetails.UserDetails;
 
@@ -34,21 +41,49 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   private final Holdfast holdfast;
   private final AccountAuthorities authorities;
   private final Duration failureTime;
+  private final List<CompromisedPasswordChecker> checkers;
 
-  PasswordLogins(Holdfast holdfast, AccountAuthorities authorities, Duration failureTime) {
+  /** The request whose wrong password this thread has recorded last. */
+  private final ThreadLocal<WeakReference<Authentication>> lastFailure = new ThreadLocal<>();
+
+  PasswordLogins(
+      Holdfast holdfast,
+      AccountAuthorities authorities,
+      Duration failureTime,
+      CompromisedPasswordChecker... checkers) {
     this.holdfast = holdfast;
     this.authorities = authorities;
     this.failureTime = failureTime;
+    this.checkers = List.of(checkers);
   }
 
   @Override
   protected UserDetails retrieveUser(String typed, UsernamePasswordAuthenticationToken request) {
+    return decide(() -> logIn(typed, request));
+  }
+
+  /**
+   * Checks the password of a user that the application has loaded. Returns false if that user has
+   * no password in Holdfast. The hash stays, because the application's encoder may need its form.
+   */
+  boolean checkIfAccount(UserDetails user, UsernamePasswordAuthenticationToken request) {
+    return decide(
+        () -> {
+          LoginRecord login = accountOf(user).orElse(null);
+          if (login == null) {
+            return Optional.of(false);
+          }
+          return Optional.of(true).filter(known -> isRight(login, request) && succeeds(login));
+        });
+  }
+
+  /** Returns what the check has found, or refuses. */
+  private <T> T decide(Supplier<Optional<T>> check) {
     long endNs = System.nanoTime() + failureTime.toNanos();
-    String password = Objects.toString(request.getCredentials(), "");
     // A concurrent login may have replaced the hash, so a change gets a second check.
     for (int round = 0; round < 2; round++) {
       try {
-        return check(typed, password).orElseThrow(() -> refusalAt(endNs));
+        return check.get().orElseThrow(() -> refusalAt(endNs));
       } catch (HoldfastException failed) {
         if (!CHANGED.contains(failed.reason())) {
           LOG.log(Level.WARNING, "cannot check a login: " + failed.getMessage());
@@ -71,24 +106,79 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     throw new UnsupportedOperationException("a cached user would skip the check of the password");
   }
 
-  private Optional<HoldfastUser> check(String typed, String password) {
+  private Optional<HoldfastUser> logIn(String typed, Authentication request) {
     LoginRecord login = holdfast.logins().withAccount().find(typed).orElse(null);
-    if (login == null || password.isEmpty() || !isPasswordEnough(login)) {
-      // Under load, too, the answer takes as long as that to a wrong password.
-      Passwords.hash(password);
-      return Optional.empty();
-    }
-    String id = login.accountId();
-    StoredCredential<Factor.Password> stored = login.password().orElseThrow();
-    if (!matches(id, password, stored)) {
-      holdfast.logins().failed(id, "password");
+    if (!isRight(login, request)) {
       return Optional.empty();
     }
     var granted = authorities.of(login.account());
-    if (!holdfast.logins().succeeded(id, Proof.password(stored)).isActive()) {
+    if (!succeeds(login)) {
       return Optional.empty();
     }
-    return rehash(id, password, stored).map(now -> new HoldfastUser(login.account(), granted, now));
+    return rehash(login.accountId(), passwordOf(request), login.password().orElseThrow())
+        .map(now -> new HoldfastUser(login.account(), granted, now));
+  }
+
+  /**
+   * Anybody can sign up with the name of a user of another store. So a name that is not the
+   * account's ID counts only together with the account's hash.
+   */
+  private Optional<LoginRecord> accountOf(UserDetails user) {
+    Logins logins = holdfast.logins().withAccount();
+    Optional<LoginRecord> byId;
+    try {
+      byId = logins.findById(user.getUsername());
+    } catch (HoldfastException.Invalid | IllegalArgumentException noId) {
+      byId = Optional.empty();
+    }
+    String hash = withoutEncoder(Objects.toString(user.getPassword(), ""));
+    return byId.filter(login -> login.password().isPresent())
+        .or(
+            () ->
+                logins
+                    .find(user.getUsername())
+                    .filter(
+                        login ->
+                            login
+                                .password()
+                                .map(stored -> withoutEncoder(stored.factor().hash().text()))
+                                .equals(Optional.of(hash))));
+  }
+
+  /** Spring names the encoder in front of a hash, as in {@code {bcrypt}}. */
+  private static String withoutEncoder(String hash) {
+    return hash.replaceFirst("^\\{[^}]*}", "");
+  }
+
+  /** Whether the password is right, and is all that the account needs. Records a wrong one. */
+  private boolean isRight(LoginRecord login, Authentication request) {
+    String password = passwordOf(request);
+    if (login == null || password.isEmpty() || !isPasswordEnough(login)) {
+      // Under load, too, the answer takes as long as that to a wrong password.
+      Passwords.hash(password);
+      return false;
+    }
+    if (!matches(login.accountId(), password, login.password().orElseThrow())) {
+      // Spring gives one request to provider after provider.
+      if (lastFailure.get() == null || lastFailure.get().get() != request) {
+        holdfast.logins().failed(login.accountId(), "password");
+        lastFailure.set(new WeakReference<>(request));
+      }
+      return false;
+    }
+    if (checkers.stream().anyMatch(checker -> checker.check(password).isCompromised())) {
+      throw new CompromisedPasswordException("This password has leaked. Choose a new one.");
+    }
+    return true;
+  }
+
+  private boolean succeeds(LoginRecord login) {
+    Proof proof = Proof.password(login.password().orElseThrow());
+    return holdfast.logins().succeeded(login.accountId(), proof).isActive();
+  }
+
+  private static String passwordOf(Authentication request) {
+    return Objects.toString(request.getCredentials(), "");
   }
 
   private static boolean isPasswordEnough(LoginRecord login) {

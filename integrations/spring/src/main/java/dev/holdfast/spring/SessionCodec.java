@@ -21,7 +21,8 @@ import org.springframework.session.MapSession;
 import org.springframework.session.Session;
 
 /**
- * The stored form of a session: a format byte, two times, and the attributes. It lacks the ID.
+ * The stored form of a session: a format byte, two times, the attributes, and a revision of its
+ * account. It lacks the ID. Release 0.4.0 neither writes nor reads the revision.
  *
  * <p>Spring's own attributes need Java serialization. A filter admits only listed classes, so a
  * program that can write the collection cannot make this one run the code of any other class.
@@ -49,12 +50,15 @@ final class SessionCodec {
           Map.entry("java.lang.String$", "CaseInsensitiveComparator"),
           Map.entry(
               "org.springframework.security.",
-              "authentication.* core.* core.authority.* core.context.* core.userdetails.*"
-                  + " web.authentication.** web.csrf.* web.savedrequest.*"),
+              "authentication.* authentication.password.* core.* core.authority.* core.context.*"
+                  + " core.userdetails.* web.authentication.** web.csrf.* web.savedrequest.*"),
           Map.entry(
               "org.springframework.",
               "util.LinkedMultiValueMap util.MultiValueMapAdapter web.servlet.FlashMap"),
           Map.entry("dev.holdfast.spring.", "HoldfastUser"));
+
+  /** The revision is that of the last check for undone merges, or 0. */
+  record Decoded(MapSession values, long revision) {}
 
   /** Spring keeps a failed login's exception in the session, with the password that was typed. */
   private static final class WithoutPasswords extends ObjectOutputStream {
@@ -92,7 +96,7 @@ final class SessionCodec {
   }
 
   /** Refuses what {@link #decode} would refuse, so the request that stores it gets the error. */
-  byte[] encode(Session session) {
+  byte[] encode(Session session, long revision) {
     var bytes = new ByteArrayOutputStream();
     try (var out = new WithoutPasswords(bytes)) {
       out.writeByte(FORMAT);
@@ -103,6 +107,7 @@ final class SessionCodec {
         out.writeUTF(name);
         out.writeObject(session.getAttribute(name));
       }
+      out.writeLong(revision);
       out.flush();
       decode(session.getId(), bytes.toByteArray());
       return bytes.toByteArray();
@@ -111,7 +116,7 @@ final class SessionCodec {
     }
   }
 
-  MapSession decode(String id, byte[] stored) throws IOException {
+  Decoded decode(String id, byte[] stored) throws IOException {
     try (var in =
         new ConfigurableObjectInputStream(new ByteArrayInputStream(stored), loader, false)) {
       in.setObjectInputFilter(this::check);
@@ -124,7 +129,7 @@ final class SessionCodec {
       for (int left = in.readInt(); left > 0; left--) {
         session.setAttribute(in.readUTF(), in.readObject());
       }
-      return session;
+      return new Decoded(session, in.available() > 0 ? in.readLong() : 0);
     } catch (InvalidClassException | ClassNotFoundException | RuntimeException refused) {
       throw new IOException(NestedExceptionUtils.getMostSpecificCause(refused));
     }

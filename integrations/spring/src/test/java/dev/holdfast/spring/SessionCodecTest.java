@@ -45,7 +45,9 @@ class SessionCodecTest {
             + "00000001"
             + "000161"
             + "74000162";
-    Session session = codec().decode("id", HexFormat.of().parseHex(stored));
+    SessionCodec.Decoded decoded = codec().decode("id", HexFormat.of().parseHex(stored));
+    assertEquals(0, decoded.revision());
+    Session session = decoded.values();
     assertEquals(Instant.ofEpochSecond(1), session.getCreationTime());
     assertEquals(Duration.ofMinutes(1), session.getMaxInactiveInterval());
     assertEquals("b", session.getAttribute("a"));
@@ -66,17 +68,19 @@ class SessionCodecTest {
             UUID.randomUUID(),
             Map.of("a", Set.of(1.5)),
             new HashMap<>(Map.of('c', true)));
-    assertEquals(values, codec().decode("id", codec().encode(with(values))).getAttribute("a"));
+    SessionCodec.Decoded decoded = codec().decode("id", codec().encode(with(values), 7));
+    assertEquals(values, decoded.values().getAttribute("a"));
+    assertEquals(7, decoded.revision());
   }
 
   @Test
   void aClassThatIsNotListedIsNeverInstantiated() {
     Session session = with(List.of(new Cart("tea")));
-    byte[] stored = codec(Cart.class.getName()).encode(session);
+    byte[] stored = codec(Cart.class.getName()).encode(session, 0);
     int before = CARTS.get();
     assertThrows(IOException.class, () -> codec().decode("id", stored));
     String why =
-        assertThrows(IllegalArgumentException.class, () -> codec().encode(session)).getMessage();
+        assertThrows(IllegalArgumentException.class, () -> codec().encode(session, 0)).getMessage();
     assertTrue(why.contains("$Cart is not in holdfast.session.allowed-classes"), why);
     assertEquals(before, CARTS.get());
   }
@@ -84,11 +88,12 @@ class SessionCodecTest {
   @Test
   void deepValuesAndHugeArraysAreRefused() {
     Object deep = Stream.<Object>iterate("x", List::of).skip(30).findFirst().orElseThrow();
-    assertThrows(IllegalArgumentException.class, () -> codec().encode(with(deep)));
-    byte[] stored = codec().encode(with(new long[0]));
-    // The last four bytes are the array's length.
-    stored[stored.length - 4] = 0x7f;
-    assertThrows(IOException.class, () -> codec().decode("id", stored));
+    assertThrows(IllegalArgumentException.class, () -> codec().encode(with(deep), 0));
+    byte[] stored = codec().encode(with(new long[0]), 0);
+    // The array's length has four bytes, and the block with the revision ten.
+    stored[stored.length - 14] = 0x7f;
+    String why = assertThrows(IOException.class, () -> codec().decode("id", stored)).getMessage();
+    assertTrue(why.contains("maxarray"), why);
   }
 
   /** Spring's default login page keeps the exception in the session. */
@@ -96,7 +101,7 @@ class SessionCodecTest {
   void aFailedLoginIsStoredWithoutItsPassword() {
     var failure = new BadCredentialsException("wrong");
     failure.setAuthenticationRequest(WithNode.request("ada", "almost right"));
-    assertFalse(new String(codec().encode(with(failure)), UTF_8).contains("almost right"));
+    assertFalse(new String(codec().encode(with(failure), 0), UTF_8).contains("almost right"));
   }
 
   private SessionCodec codec(String... allowed) {

@@ -11,10 +11,12 @@ import static org.springframework.security.web.context.HttpSessionSecurityContex
 
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
+import dev.holdfast.Items;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.testing.Processes;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -25,6 +27,7 @@ import org.junit.jupiter.api.Test;
 import org.springframework.security.authentication.TestingAuthenticationToken;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationToken;
 import org.springframework.session.Session;
 
 class SessionsTest extends WithNode {
@@ -133,6 +136,45 @@ class SessionsTest extends WithNode {
   }
 
   @Test
+  void undoingAMergeEndsTheSessionsOfTheSurvivor() throws Exception {
+    holdfast.accounts().create("heir", draft -> {});
+    command("account merge heir ada");
+    // Another way to log in, such as a mailed link, leaves no password to check.
+    List<HoldfastSession> during = Stream.generate(sessions::createSession).limit(3).toList();
+    during.forEach(session -> save(session, new PreAuthenticatedAuthenticationToken("heir", "")));
+    storeAsRelease040(during.get(1));
+    holdfast.accounts().update("heir", draft -> draft.displayName("Heir"));
+    HoldfastSession late = sessions.findById(during.get(2).getId());
+
+    command("account unmerge ada");
+    holdfast.accounts().update("heir", draft -> draft.displayName("Heiress"));
+    late.changeSessionId();
+    sessions.save(late);
+    for (Session session : List.of(during.get(0), during.get(1), late)) {
+      assertNull(sessions.findById(session.getId()));
+    }
+    assertEquals(List.of(), items("heir"));
+
+    for (boolean isOld : List.of(true, false)) {
+      HoldfastSession after = sessions.createSession();
+      save(after, new PreAuthenticatedAuthenticationToken("heir", ""));
+      if (isOld) {
+        storeAsRelease040(after);
+      }
+      assertNotNull(sessions.findById(after.getId()));
+    }
+  }
+
+  @Test
+  void aSessionOutlastsOtherChangesAndChecksEachOnce() throws Exception {
+    String id = loggedIn("ada").getId();
+    holdfast.accounts().create("bob", draft -> {});
+    command("account merge ada bob");
+    sessions.save(sessions.findById(id));
+    assertFalse(sessions.findById(id).isChanged());
+  }
+
+  @Test
   void aSessionSurvivesOnlyALockoutAndOnlyIfAllowed() {
     var lenient = repository("guests", true);
     List<String> ids = Stream.generate(() -> loggedIn("ada").getId()).limit(3).toList();
@@ -221,6 +263,14 @@ class SessionsTest extends WithNode {
   private void save(HoldfastSession session, Authentication login) {
     session.setAttribute(SPRING_SECURITY_CONTEXT_KEY, new SecurityContextImpl(login));
     sessions.save(session);
+  }
+
+  /** Cuts off the block with the revision. */
+  private void storeAsRelease040(HoldfastSession session) {
+    Items stored = holdfast.items("sessions");
+    String key = session.stored().key();
+    byte[] data = stored.lookup(key).orElseThrow().item().data();
+    stored.replace(Items.ANY_ACCOUNT, key, Arrays.copyOf(data, data.length - 10));
   }
 
   private List<Item> items(String id) {

@@ -1,0 +1,228 @@
+package dev.holdfast.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.holdfast.Factor;
+import dev.holdfast.LoginRecord;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.util.List;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.context.annotation.ImportCandidates;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.support.GenericApplicationContext;
+import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.TestingAuthenticationProvider;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
+import org.springframework.security.authentication.password.CompromisedPasswordChecker;
+import org.springframework.security.authentication.password.CompromisedPasswordDecision;
+import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.core.userdetails.User;
+import org.springframework.security.core.userdetails.UserDetails;
+import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.core.userdetails.UsernameNotFoundException;
+import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
+import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.security.web.WebAttributes;
+
+/** The starter's checks in running applications that have more than the starter's provider. */
+class OwnBeansTest extends WithNode {
+  private static final String IN = "in";
+  private static final String WRONG = "BadCredentialsException";
+
+  /** The ways in which Spring comes to check the hashes of a {@code UserDetailsService}. */
+  enum Setup {
+    BESIDE_A_PROVIDER_BEAN,
+    IN_THE_CHAIN,
+    PROVIDER_BEAN_IN_THE_CHAIN,
+    MANAGER_BEAN,
+    MANAGER_IN_THE_CHAIN
+  }
+
+  interface Wiring {
+    void apply(HttpSecurity http) throws Exception;
+  }
+
+  /** A form login that answers with the outcome, and keeps a failure in the session. */
+  @EnableAutoConfiguration
+  static class Shop {
+    @Bean
+    SecurityFilterChain chain(HttpSecurity http, Wiring wiring) throws Exception {
+      wiring.apply(http);
+      return http.csrf(csrf -> csrf.disable())
+          .formLogin(
+              form ->
+                  form.successHandler((request, response, login) -> response.getWriter().print(IN))
+                      .failureHandler(
+                          (request, response, why) -> {
+                            request
+                                .getSession()
+                                .setAttribute(WebAttributes.AUTHENTICATION_EXCEPTION, why);
+                            response.getWriter().print(why.getClass().getSimpleName());
+                          }))
+          .build();
+    }
+
+    @Bean
+    CompromisedPasswordChecker checker() {
+      return password -> new CompromisedPasswordDecision(password.equals("leaked"));
+    }
+  }
+
+  private final HttpClient http = HttpClient.newHttpClient();
+  private ConfigurableApplicationContext application;
+
+  @BeforeEach
+  void signUp() {
+    person("app", BCRYPT);
+    holdfast.credentials().add("app", new Factor.Totp(new byte[20]));
+    person("careless", "{bcrypt}" + new BCryptPasswordEncoder(4).encode("leaked"));
+  }
+
+  @AfterEach
+  void stop() {
+    application.close();
+  }
+
+  @ParameterizedTest
+  @EnumSource
+  void noUserDetailsServiceIsAWayAroundTheChecks(Setup setup) throws Exception {
+    command("realm update --login-failures-max 2 --login-lockout 1h");
+    UserDetailsService users = this::details;
+    var dao = new DaoAuthenticationProvider(users);
+    switch (setup) {
+      case BESIDE_A_PROVIDER_BEAN -> start(chain -> {}, users, new TestingAuthenticationProvider());
+      case IN_THE_CHAIN -> start(chain -> chain.userDetailsService(users));
+      case PROVIDER_BEAN_IN_THE_CHAIN -> start(chain -> chain.authenticationProvider(dao), dao);
+      case MANAGER_BEAN ->
+          start(chain -> {}, new ProviderManager(dao), new TestingAuthenticationProvider());
+      case MANAGER_IN_THE_CHAIN -> {
+        AuthenticationManager parent = new ProviderManager(dao);
+        var first = List.<AuthenticationProvider>of(new TestingAuthenticationProvider());
+        start(chain -> chain.authenticationManager(new ProviderManager(first, parent)));
+      }
+    }
+    assertEquals(WRONG, post("app@example.com", PASSWORD));
+    assertEquals(WRONG, post("APP@example.com", PASSWORD));
+    assertEquals("CompromisedPasswordException", post("careless@example.com", "leaked"));
+    // Each wrong password counts once, however many providers see it.
+    for (int round = 0; round < 2; round++) {
+      assertEquals(IN, post("ada@example.com", PASSWORD));
+      assertEquals(WRONG, post("ada@example.com", "wrong"));
+    }
+    assertEquals(WRONG, post("ada@example.com", "wrong"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+    // A customer has taken the name of a user of another store. Its session needs an account.
+    holdfast.accounts().create("staff", draft -> {});
+    holdfast.accounts().create("namesake", draft -> draft.username("staff"));
+    holdfast.credentials().setPassword("namesake", BCRYPT);
+    assertEquals(IN, post("staff", "own"));
+  }
+
+  @Test
+  void aLeakedPasswordIsRefusedOnlyOnceItIsKnownToBeRight() throws Exception {
+    start(chain -> {});
+    assertEquals("CompromisedPasswordException", post("careless@example.com", "leaked"));
+    assertEquals(WRONG, post("ada@example.com", "leaked"));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void anOwnProviderMayCheckTheSecondFactor() throws Exception {
+    var own =
+        new DaoAuthenticationProvider((UserDetailsService) this::details) {
+          @Override
+          protected void additionalAuthenticationChecks(
+              UserDetails user, UsernamePasswordAuthenticationToken request) {
+            String typed = request.getCredentials().toString();
+            String password = typed.endsWith("/code") ? typed.replace("/code", "") : "";
+            super.additionalAuthenticationChecks(
+                user, UsernamePasswordAuthenticationToken.unauthenticated("", password));
+          }
+        };
+    start(chain -> chain.authenticationProvider(own));
+    assertEquals(WRONG, post("app@example.com", PASSWORD));
+    assertEquals(IN, post("app@example.com", PASSWORD + "/code"));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void usersInMemoryAreNoAccounts() throws Exception {
+    var users = new InMemoryUserDetailsManager(user("ada", "{noop}own"));
+    start(chain -> chain.userDetailsService(users));
+    assertEquals(IN, post("ada", "own"));
+  }
+
+  /** Names a user by its account's ID, or by what was typed if that has capitals. */
+  private UserDetails details(String typed) {
+    if (typed.equals("staff")) {
+      return user(typed, "{noop}own");
+    }
+    LoginRecord login =
+        holdfast.logins().find(typed).orElseThrow(() -> new UsernameNotFoundException(typed));
+    return user(
+        Character.isUpperCase(typed.charAt(0)) ? typed : login.accountId(),
+        login.password().orElseThrow().factor().hash().text());
+  }
+
+  private static UserDetails user(String name, String hash) {
+    return User.withUsername(name).password(hash).roles("USER").build();
+  }
+
+  private void start(Wiring wiring, Object... beans) {
+    var builder = new SpringApplication(Shop.class);
+    builder.addInitializers(
+        (GenericApplicationContext context) -> {
+          context.registerBean(Wiring.class, () -> wiring);
+          for (Object bean : beans) {
+            register(context, bean.getClass(), bean);
+          }
+        });
+    // The class path has Boot 3 and the health module of Boot 4.
+    List<String> foreign =
+        ImportCandidates.load(AutoConfiguration.class, null).getCandidates().stream()
+            .filter(name -> name.startsWith("org.springframework.boot.health."))
+            .toList();
+    application =
+        builder.run(
+            "--spring.autoconfigure.exclude=" + String.join(",", foreign),
+            "--server.address=127.0.0.1",
+            "--server.port=0",
+            "--spring.main.banner-mode=off",
+            "--logging.level.root=error",
+            "--holdfast.endpoints=" + node.endpoint(),
+            "--holdfast.realm=" + realm(),
+            "--holdfast.timeout=1m",
+            "--holdfast.security.failure-time=0s");
+  }
+
+  private static <T> void register(GenericApplicationContext context, Class<T> type, Object bean) {
+    context.registerBean(type.getName(), type, () -> type.cast(bean));
+  }
+
+  private String post(String name, String password) throws Exception {
+    String port = application.getEnvironment().getProperty("local.server.port");
+    var request =
+        HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + port + "/login"))
+            .header("Content-Type", "application/x-www-form-urlencoded")
+            .POST(HttpRequest.BodyPublishers.ofString("username=" + name + "&password=" + password))
+            .build();
+    var response = http.send(request, HttpResponse.BodyHandlers.ofString());
+    assertEquals(200, response.statusCode(), response.body());
+    return response.body();
+  }
+}
