@@ -14,12 +14,17 @@ import org.keycloak.events.EventListenerProvider;
 import org.keycloak.events.EventListenerProviderFactory;
 import org.keycloak.events.EventType;
 import org.keycloak.events.admin.AdminEvent;
+import org.keycloak.events.admin.ResourceType;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.KeycloakSessionFactory;
 import org.keycloak.models.RealmModel;
 import org.keycloak.sessions.AuthenticationSessionModel;
+import org.keycloak.storage.UserStorageProvider;
 
-/** Records the logins that check no credential, so that retention spares people who are active. */
+/**
+ * Records the logins that check no credential, so that retention spares people who are active. It
+ * also tells {@link Defaults} when an administrator may have changed the default groups.
+ */
 public final class Activity implements EventListenerProviderFactory {
   private static final Map<EventType, String> METHODS =
       Map.of(
@@ -50,7 +55,17 @@ public final class Activity implements EventListenerProviderFactory {
       }
 
       @Override
-      public void onEvent(AdminEvent event, boolean withRepresentation) {}
+      public void onEvent(AdminEvent event, boolean withRepresentation) {
+        ResourceType type = event.getResourceType();
+        RealmModel realm = session.realms().getRealm(event.getRealmId());
+        if (realm != null && (type == ResourceType.GROUP || type == ResourceType.REALM)) {
+          realm
+              .getStorageProviders(UserStorageProvider.class)
+              .filter(model -> HoldfastProviderFactory.ID.equals(model.getProviderId()))
+              .toList()
+              .forEach(model -> HoldfastProviderFactory.observeDefaults(session, realm, model));
+        }
+      }
 
       @Override
       public void close() {}

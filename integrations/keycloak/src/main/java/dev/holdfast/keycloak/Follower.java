@@ -23,6 +23,7 @@ import java.util.ArrayList;
 import java.util.Base64;
 import java.util.Collection;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
@@ -64,9 +65,6 @@ final class Follower {
   private final Holdfast holdfast;
   private final String consumer;
 
-  /** The ID under which the cursor is noted. No account can have it. */
-  private final String cursorId;
-
   /** What a stored cursor begins with. Other settings need a new snapshot. */
   private final String scope;
 
@@ -86,7 +84,6 @@ final class Follower {
             + UUID.nameUUIDFromBytes((model.getParentId() + "/" + model.getId()).getBytes(UTF_8))
                 .toString()
                 .substring(0, 8);
-    cursorId = StorageId.keycloakId(model, "(change feed)");
     scope = holdfast.realmName() + " " + model.get(ImportedRoles.SETTING, "") + " ";
   }
 
@@ -139,7 +136,7 @@ final class Follower {
             .setSnapshot(SnapshotStart.getDefaultInstance());
     inTransaction(
         rows ->
-            rows.note(cursorId, CURSOR).stream()
+            rows.note(rows.ownId(), CURSOR).stream()
                 .filter(text -> text.startsWith(scope))
                 .findFirst()
                 .ifPresent(
@@ -190,6 +187,7 @@ final class Follower {
         .map(AccountChange::getAccount)
         .distinct()
         .forEach(account -> inTransaction(rows -> rows.reconcile(account)));
+    checkSessions(changes);
     if (changes.stream().anyMatch(Follower::concernsLinks)) {
       inTransaction(rows -> Users.evict(rows.provider().session, rows.realm()));
     }
@@ -197,6 +195,23 @@ final class Follower {
       followedUntil = Values.instant(message.getCompleteTime());
     }
     return changes.stream().anyMatch(change -> change.getKind() == ChangeKind.CHANGE_KIND_PURGED);
+  }
+
+  /** Reading a user checks its changes, which must happen before they leave the history. */
+  private void checkSessions(List<AccountChange> changes) {
+    List<Account> changed =
+        changes.stream()
+            .filter(change -> change.getRevision() > 1)
+            .map(AccountChange::getAccount)
+            .distinct()
+            .toList();
+    if (!changed.isEmpty()) {
+      inTransaction(
+          rows ->
+              changed.stream()
+                  .filter(account -> new Sessions(rows, account).areChecked())
+                  .forEach(account -> rows.provider().user(rows.realm(), Optional.of(account))));
+    }
   }
 
   private static boolean concernsRows(AccountChange change) {
@@ -228,8 +243,8 @@ final class Follower {
         rows ->
             rows.tables()
                 .getStoredUsersStream(rows.realm(), null, null)
-                .filter(
-                    id -> model.getId().equals(StorageId.providerId(id)) && !id.equals(cursorId))
+                .filter(id -> model.getId().equals(StorageId.providerId(id)))
+                .filter(id -> !id.equals(rows.ownId()))
                 .map(StorageId::externalId)
                 .forEach(ids::add));
     // An unknown account keeps its rows, because the settings may name the wrong cluster.
@@ -241,7 +256,7 @@ final class Follower {
   }
 
   private void save(List<String> cursor) {
-    inTransaction(rows -> rows.setNote(cursorId, CURSOR, cursor));
+    inTransaction(rows -> rows.setNote(rows.ownId(), CURSOR, cursor));
   }
 
   private void acknowledge(ByteString cursor) {

@@ -64,7 +64,7 @@ public final class HoldfastProvider
   public HoldfastUser getUserById(RealmModel realm, String id) {
     String accountId = StorageId.externalId(id);
     if (users.containsKey(accountId)) {
-      return users.get(accountId);
+      return guarded(users.get(accountId));
     }
     return user(realm, read(accountId));
   }
@@ -88,8 +88,9 @@ public final class HoldfastProvider
     Account account = Account.newBuilder().setAccountId(UUID.randomUUID().toString()).build();
     HoldfastUser user = new HoldfastUser(this, realm, account);
     user.setUsername(name);
-    // Keycloak does both only for the users that it stores itself.
+    // Keycloak does all this only for the users that it stores itself.
     user.setEnabled(false);
+    new Defaults(user.rows).grant(account);
     realm
         .getRequiredActionProvidersStream()
         .filter(action -> action.isEnabled() && action.isDefaultAction())
@@ -245,7 +246,15 @@ public final class HoldfastProvider
             account ->
                 users.computeIfAbsent(
                     account.getAccountId(), id -> new HoldfastUser(this, realm, account)))
+        .map(HoldfastProvider::guarded)
         .orElse(null);
+  }
+
+  private static HoldfastUser guarded(HoldfastUser user) {
+    if (user.exists()) {
+      new Sessions(user.rows, user.account()).guardLogin();
+    }
+    return user;
   }
 
   static boolean isUser(Account account) {

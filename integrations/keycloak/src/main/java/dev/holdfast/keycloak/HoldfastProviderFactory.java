@@ -137,6 +137,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
         session.setAttribute(STARTING, true);
         realm.updateComponent(new ComponentModel(model));
       }
+      observeDefaults(session, realm, model);
       followAfterCommit(session, model);
     }
   }
@@ -144,6 +145,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
   @Override
   public void onCreate(KeycloakSession session, RealmModel realm, ComponentModel model) {
     Users.evict(session, realm);
+    observeDefaults(session, realm, model);
     followAfterCommit(session, model);
   }
 
@@ -169,6 +171,12 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
     return realm
         .getStorageProviders(UserStorageProvider.class)
         .filter(model -> ID.equals(model.getProviderId()) && model.get("enabled", true));
+  }
+
+  /** This needs no client, so it works while Holdfast is away or the settings are wrong. */
+  static void observeDefaults(KeycloakSession session, RealmModel realm, ComponentModel model) {
+    var offline = new HoldfastProvider(session, model, null, Instant.EPOCH);
+    new Defaults(new Rows(offline, realm)).observe();
   }
 
   private void followAfterCommit(KeycloakSession session, ComponentModel model) {

@@ -39,6 +39,11 @@ final class HoldfastUser extends AccountAdapter {
   /** Why the roles of an import cannot be granted. A missing role may skip a step of a login. */
   private final Optional<String> doubt;
 
+  private final Defaults defaults;
+
+  /** Whether reading this user has ended a session, which the request may have read before. */
+  private boolean hasLostSession;
+
   private List<String> userIds;
   private Credentials credentials;
   private boolean isLoggingIn;
@@ -46,7 +51,24 @@ final class HoldfastUser extends AccountAdapter {
   HoldfastUser(HoldfastProvider provider, RealmModel realm, Account account) {
     super(provider.session, realm, provider.model, provider.holdfast, account);
     rows = new Rows(provider, realm);
-    doubt = new ImportedRoles(rows, account).adopt(this::userIds);
+    defaults = new Defaults(rows);
+    ImportedRoles imported = new ImportedRoles(rows, account);
+    doubt = imported.adopt(this::userIds);
+    if (exists() && !rows.isApart()) {
+      if (defaults.areDue(getId()) && !imported.replaceDefaults()) {
+        rows.apart(
+            own -> {
+              new Defaults(own).grant(account);
+              return null;
+            });
+      }
+      hasLostSession = new Sessions(rows, account).endIfUnmerged();
+    }
+  }
+
+  /** Whether this request must accept none of the user's tokens and cookies. */
+  boolean hasStaleTokens() {
+    return hasLostSession && !isLoggingIn;
   }
 
   /** The IDs under which Keycloak's tables have rows of this user. */
@@ -155,14 +177,14 @@ final class HoldfastUser extends AccountAdapter {
   public Stream<RoleModel> getRoleMappingsStream() {
     return Stream.concat(
             ofAll(rows.tables()::getRoleMappingsStream),
-            rows.hasDefaults(getId()) ? Stream.of(realm.getDefaultRole()) : Stream.empty())
+            defaults.areDue(getId()) ? Stream.of(realm.getDefaultRole()) : Stream.empty())
         .distinct();
   }
 
   @Override
   public void deleteRoleMapping(RoleModel role) {
     if (role.equals(realm.getDefaultRole())) {
-      storeDefaults();
+      defaults.grant(account());
     }
     userIds().forEach(id -> rows.tables().deleteRoleMapping(realm, id, role));
   }
@@ -171,14 +193,14 @@ final class HoldfastUser extends AccountAdapter {
   public Stream<GroupModel> getGroupsStream() {
     return Stream.concat(
             ofAll(rows.tables()::getGroupsStream),
-            rows.hasDefaults(getId()) ? realm.getDefaultGroupsStream() : Stream.empty())
+            defaults.areDue(getId()) ? defaults.groups(account()) : Stream.empty())
         .distinct();
   }
 
   @Override
   public void leaveGroup(GroupModel group) {
-    if (realm.getDefaultGroupsStream().anyMatch(group::equals)) {
-      storeDefaults();
+    if (defaults.areDue(getId()) && defaults.groups(account()).anyMatch(group::equals)) {
+      defaults.grant(account());
     }
     userIds().forEach(id -> rows.tables().leaveGroup(realm, id, group));
   }
@@ -186,15 +208,6 @@ final class HoldfastUser extends AccountAdapter {
   /** Reads one of Keycloak's tables for each of the user's IDs. */
   private <T> Stream<T> ofAll(BiFunction<RealmModel, String, Stream<T>> table) {
     return userIds().stream().flatMap(id -> table.apply(realm, id));
-  }
-
-  /** Gives the default role and groups rows, so that one of them can be taken away. */
-  private void storeDefaults() {
-    if (rows.hasDefaults(getId())) {
-      rows.grant(getId(), realm.getDefaultRole());
-      realm.getDefaultGroupsStream().forEach(group -> rows.grant(getId(), group));
-      rows.endDefaults(getId());
-    }
   }
 
   private Stream<String> restrictions() {

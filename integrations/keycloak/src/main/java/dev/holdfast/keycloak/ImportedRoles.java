@@ -15,7 +15,6 @@ import java.util.Optional;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.keycloak.component.ComponentModel;
-import org.keycloak.models.ModelException;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.RoleModel;
 import org.keycloak.models.utils.KeycloakModelUtils;
@@ -90,42 +89,35 @@ record ImportedRoles(Rows rows, Account account) {
       }
     }
     if (!due.isEmpty()) {
-      try {
-        grant(due);
-      } catch (ModelException raced) {
-        // Another request has stored the same rows at the same time.
-        grant(due);
-      }
+      rows.apart(own -> grant(own, due));
     }
     return Optional.ofNullable(doubt);
   }
 
-  /** A transaction of its own keeps a conflict away from the request. */
-  private void grant(Map<Entry, Object> due) {
-    HoldfastProvider outer = rows.provider();
-    KeycloakModelUtils.runJobInTransaction(
-        outer.session.getKeycloakSessionFactory(),
-        session -> {
-          RealmModel realm = session.realms().getRealm(rows.realm().getId());
-          session.getContext().setRealm(realm);
-          Rows own =
-              new Rows(
-                  new HoldfastProvider(session, outer.model, outer.holdfast, outer.followedUntil),
-                  realm);
-          due.forEach(
-              (entry, right) -> {
-                if (!own.note(userId(), ADOPTED).contains(entry.key())) {
-                  if (!NO_ROLE.equals(right)) {
-                    own.grant(userId(), right);
-                  }
-                  own.addNote(userId(), ADOPTED, entry.key());
-                }
-              });
-          // An export names the default role and groups, too, if the user has them.
-          if (due.keySet().stream().anyMatch(entry -> entry.attribute().equals(REALM_ROLES))) {
-            own.endDefaults(userId());
+  /** An export names the default role and groups, too, if the user has them. */
+  boolean replaceDefaults() {
+    return trustedUntil(rows.provider().model).isPresent()
+        && entries().stream().anyMatch(ImportedRoles::isRealmRole);
+  }
+
+  private Void grant(Rows own, Map<Entry, Object> due) {
+    due.forEach(
+        (entry, right) -> {
+          if (!own.note(userId(), ADOPTED).contains(entry.key())) {
+            if (!NO_ROLE.equals(right)) {
+              own.grant(userId(), right);
+            }
+            own.addNote(userId(), ADOPTED, entry.key());
           }
         });
+    if (due.keySet().stream().anyMatch(ImportedRoles::isRealmRole)) {
+      new Defaults(own).end(userId());
+    }
+    return null;
+  }
+
+  private static boolean isRealmRole(Entry entry) {
+    return entry.attribute().equals(REALM_ROLES);
   }
 
   private List<Entry> entries() {
@@ -189,12 +181,12 @@ record ImportedRoles(Rows rows, Account account) {
 
   private boolean has(Object right) {
     if (NO_ROLE.equals(right)) {
-      return !rows.hasDefaults(userId());
+      return !new Defaults(rows).areDue(userId());
     }
     return rows.has(userId(), right)
         || (right instanceof RoleModel role
             ? rows.realm().getDefaultRole().hasRole(role)
-            : rows.realm().getDefaultGroupsStream().anyMatch(right::equals));
+            : new Defaults(rows).groups(account).anyMatch(right::equals));
   }
 
   private String userId() {

@@ -13,12 +13,16 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.keycloak.models.GroupModel;
+import org.keycloak.models.ModelException;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.RoleModel;
 import org.keycloak.models.UserManager;
 import org.keycloak.models.UserModel;
+import org.keycloak.models.utils.KeycloakModelUtils;
 import org.keycloak.storage.StorageId;
 import org.keycloak.storage.UserStorageManager;
 import org.keycloak.storage.UserStorageUtil;
@@ -37,8 +41,8 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
   /** The users that were ever merged into this one. The account's history expires. */
   private static final String MERGED = "merged";
 
-  /** Present if the realm's default roles and groups do not apply by themselves. */
-  private static final String NO_DEFAULTS = "no-defaults";
+  /** Marks the session of {@link #apart}. */
+  private static final String APART = "holdfast.apart";
 
   static boolean isNote(String attribute) {
     return attribute.regionMatches(true, 0, NOTE, 0, NOTE.length());
@@ -63,12 +67,39 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
     }
   }
 
-  boolean hasDefaults(String userId) {
-    return note(userId, NO_DEFAULTS).isEmpty();
+  /** The ID under which the provider keeps notes about itself. No account can have it. */
+  String ownId() {
+    return StorageId.keycloakId(provider.model, "(change feed)");
   }
 
-  void endDefaults(String userId) {
-    addNote(userId, NO_DEFAULTS, "true");
+  /**
+   * Does work that can be repeated in a transaction of its own. That keeps a conflict away from the
+   * request, and the work lasts even if the request fails.
+   */
+  <T> T apart(Function<Rows, T> work) {
+    Supplier<T> attempt =
+        () ->
+            KeycloakModelUtils.runJobInTransactionWithResult(
+                provider.session.getKeycloakSessionFactory(),
+                session -> {
+                  RealmModel same = session.realms().getRealm(realm.getId());
+                  session.getContext().setRealm(same);
+                  session.setAttribute(APART, true);
+                  var own =
+                      new HoldfastProvider(
+                          session, provider.model, provider.holdfast, provider.followedUntil);
+                  return work.apply(new Rows(own, same));
+                });
+    try {
+      return attempt.get();
+    } catch (ModelException raced) {
+      // Another request has stored the same rows at the same time.
+      return attempt.get();
+    }
+  }
+
+  boolean isApart() {
+    return provider.session.getAttribute(APART) != null;
   }
 
   /** Adds a role or a group, unless the user has its row. */

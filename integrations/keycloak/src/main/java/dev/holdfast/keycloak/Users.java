@@ -5,6 +5,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
+import org.keycloak.common.util.Time;
 import org.keycloak.component.ComponentModel;
 import org.keycloak.models.FederatedIdentityModel;
 import org.keycloak.models.GroupModel;
@@ -22,7 +23,8 @@ import org.keycloak.utils.StreamsUtil;
 
 /**
  * Steps in where Keycloak goes to its own tables without asking a user storage provider: deletions,
- * social links, lists of members, and its own users. Realms without the provider are not affected.
+ * social links, lists of members, revoked tokens, and its own users. Realms without the provider
+ * are not affected.
  */
 final class Users extends UserStorageManager {
   Users(KeycloakSession session) {
@@ -86,6 +88,13 @@ final class Users extends UserStorageManager {
         .filter(HoldfastUser::exists)
         .map(own -> own.rows.provider().removeUser(realm, own))
         .orElseGet(() -> super.removeUser(realm, user));
+  }
+
+  @Override
+  public int getNotBeforeOfUser(RealmModel realm, UserModel user) {
+    return account(realm, user).filter(HoldfastUser::hasStaleTokens).isPresent()
+        ? Math.toIntExact(Time.currentTimeMillis() / 1_000 + 1)
+        : super.getNotBeforeOfUser(realm, user);
   }
 
   @Override

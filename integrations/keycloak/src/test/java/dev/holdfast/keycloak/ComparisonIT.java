@@ -7,6 +7,7 @@ import static dev.holdfast.keycloak.People.code;
 import static dev.holdfast.keycloak.People.hash;
 import static dev.holdfast.keycloak.People.user;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -295,6 +296,37 @@ class ComparisonIT {
   }
 
   @Test
+  void defaultGroupsAreGrantedOnce() throws Exception {
+    realm.admin("POST", "/roles", Map.of("name", "premium"));
+    realm.admin("POST", "/groups", Map.of("name", "vip"));
+    String group = realm.admin("GET", "/group-by-path/vip", "").get("id").asText();
+    realm.admin(
+        "POST",
+        "/groups/" + group + "/role-mappings/realm",
+        List.of(realm.admin("GET", "/roles/premium", "")));
+    createTwice("before");
+    realm.admin("PUT", "/default-groups/" + group, "");
+    createTwice("during");
+    assertFalse(Realm.roles(realm.tokens("before", PASSWORD)).contains("premium"));
+    assertTrue(realm.names("/groups/" + group + "/members").contains("during"));
+    realm.admin("DELETE", "/default-groups/" + group, "");
+    createTwice("after");
+    for (String time : List.of("before", "during", "after")) {
+      for (String name : List.of(time, time + "-outside")) {
+        String roles = Realm.roles(realm.tokens(name, PASSWORD));
+        assertEquals(time.equals("during"), roles.contains("premium"), name);
+        assertTrue(roles.contains("offline_access"), name);
+      }
+    }
+    assertEquals(
+        List.of("during", "during-outside"),
+        realm.names("/groups/" + group + "/members").stream().sorted().toList());
+    realm.admin("DELETE", realm.path("during-outside") + "/groups/" + group, "");
+    assertFalse(Realm.roles(realm.tokens("during-outside", PASSWORD)).contains("premium"));
+    realm.admin("DELETE", "/groups/" + group, "");
+  }
+
+  @Test
   void linksAndAttributesAreFoundAndALinkCanBeRemoved() throws Exception {
     realm.load(linked("linked"));
     create("housed", "attributes", Map.of("street", List.of("Elm")));
@@ -316,6 +348,16 @@ class ComparisonIT {
 
   private void create(String name, Object... pairs) throws Exception {
     realm.admin("POST", "/users", user(name, pairs));
+  }
+
+  /** With the provider, Keycloak does not see the second user yet. Its import claims an age. */
+  private void createTwice(String name) throws Exception {
+    create(name);
+    if (realm.store() == null) {
+      create(name + "-outside");
+    } else {
+      realm.load(user(name + "-outside", "createdTimestamp", 1_600_000_000_000L));
+    }
   }
 
   /** Returns the stored address, and whether it is verified. */

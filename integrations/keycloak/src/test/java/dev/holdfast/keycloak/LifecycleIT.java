@@ -25,11 +25,14 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** What a plain realm does not have: merges, undone deletions, purges, and Holdfast's own rules. */
 class LifecycleIT {
@@ -87,6 +90,64 @@ class LifecycleIT {
     assertEquals("in", realm.social("merged").page());
     realm.admin("PUT", realm.path("merged") + "/disable-credential-types", List.of("otp"));
     assertEquals("in", realm.form("merged").page());
+  }
+
+  /** The certificate of "unfollowed" cannot follow changes, so the request itself must notice. */
+  @ParameterizedTest
+  @ValueSource(strings = {"held", "unfollowed"})
+  void undoingAMergeEndsTheSessionsOfTheSurvivor(String name) throws Exception {
+    Realm shop = new Realm(keycloak, name, name);
+    if (!shop.equals(realm)) {
+      keycloak.cluster.command("realm", "create", name);
+      shop.create(List.of());
+      shop.admin("POST", "/components", keycloak.component(name, "login.internal"));
+    }
+    shop.load(user("stranger"), user("owner", "credentials", List.of()));
+    List<Callable<Callable<String>>> ways =
+        List.of(
+            () -> refreshing(shop, shop.tokens("stranger", PASSWORD)),
+            () -> refreshing(shop, shop.tokens("stranger", PASSWORD + "&scope=offline_access")),
+            () -> {
+              Visit visit = shop.form("stranger");
+              return () -> visit.open(shop.address("auth", "")).page();
+            });
+    for (var way : ways) {
+      shop.command("account", "merge", "owner", "stranger");
+      Callable<String> use = way.call();
+      shop.holdfast().accounts().update("owner", draft -> draft.displayName(way.toString()));
+      assertEquals("in", use.call());
+      shop.command("account", "unmerge", "stranger");
+      for (int round = 0; round < 2; round++) {
+        assertTrue(use.call().matches("refused|login"));
+      }
+    }
+
+    shop.command("account", "merge", "owner", "stranger");
+    Visit unfinished = shop.form("stranger", PASSWORD, "&kc_action=UPDATE_PASSWORD");
+    assertEquals("update-password", unfinished.page());
+    shop.command("account", "unmerge", "stranger");
+    assertEquals("error", unfinished.newPassword("stolen").page());
+    assertEquals("refused", shop.grant("owner", "stolen"));
+
+    shop.admin("PUT", shop.path("owner") + "/reset-password", Map.of("value", "second"));
+    assertEquals("in", shop.refresh(shop.tokens("owner", "second")));
+    assertEquals("in", shop.refresh(shop.tokens("stranger", PASSWORD)));
+  }
+
+  /** Release 0.4.0 gave these users the current default groups, and no rows. */
+  @Test
+  void accountsThatAreOlderThanTheProviderKeepItsFirstDefaults() throws Exception {
+    Realm grown = new Realm(keycloak, "grown", "grown");
+    keycloak.cluster.command("realm", "create", "grown");
+    grown.load(user("early"));
+    grown.create(List.of());
+    String staff = "/default-groups/" + grown.admin("GET", "/groups", "").at("/0/id").asText();
+    grown.admin("PUT", staff, "");
+    grown.admin("POST", "/components", keycloak.component("grown", "keycloak"));
+    grown.admin("DELETE", staff, "");
+    grown.load(user("late"));
+    assertTrue(Realm.roles(grown.tokens("early", PASSWORD)).contains("clerk"));
+    assertFalse(Realm.roles(grown.tokens("late", PASSWORD)).contains("clerk"));
   }
 
   @Test
@@ -165,7 +226,7 @@ class LifecycleIT {
         "PUT",
         realm.path("erased"),
         user("erased", "attributes", Map.of("street", List.of("Oak"))));
-    assertEquals(2, keycloak.rowsOf("f:held:" + id));
+    assertEquals(4, keycloak.rowsOf("f:held:" + id), "the link, the street and two notes");
     purge(realm, id);
     assertEquals(0, keycloak.rowsOf("f:held:" + id));
     assertEquals(
@@ -180,7 +241,7 @@ class LifecycleIT {
     closed.load(user("first"), user("second"), user("last"));
     closed.command("account", "merge", "last", "second");
     purge(closed, "first");
-    assertEquals(1, keycloak.rowsOf("f:closed:last"), "the note of the merge");
+    assertEquals(3, keycloak.rowsOf("f:closed:last"), "the notes of merge, defaults and revision");
     keycloak.cluster.command("realm", "delete", "closed", "--confirm", "closed", "--grace", "0s");
     awaitReceipt(closed, "last");
     assertEquals(0, keycloak.rowsOf("f:closed:last"));
@@ -379,6 +440,10 @@ class LifecycleIT {
         realm
             .refusal("PUT", "/components/held", keycloak.component("held", "reader.internal"))
             .contains("ROLE_MISSING"));
+  }
+
+  private static Callable<String> refreshing(Realm realm, JsonNode tokens) {
+    return () -> realm.refresh(tokens);
   }
 
   /** Purges an account, and waits until its receipt lists Keycloak. */

@@ -121,15 +121,17 @@ record Realm(Keycloak keycloak, String name, String store) {
   }
 
   Visit open(String page, String parameters) throws Exception {
+    return new Visit().open(address(page, parameters));
+  }
+
+  String address(String page, String parameters) {
     String base = keycloak.address + "/realms/" + name;
-    return new Visit()
-        .open(
-            base
-                + "/protocol/openid-connect/"
-                + page
-                + "?client_id=web&response_type=code&redirect_uri="
-                + base
-                + parameters);
+    return base
+        + "/protocol/openid-connect/"
+        + page
+        + "?client_id=web&response_type=code&redirect_uri="
+        + base
+        + parameters;
   }
 
   Visit form(String user) throws Exception {
