@@ -241,6 +241,7 @@ class LifecycleIT {
     closed.load(user("first"), user("second"), user("last"));
     closed.command("account", "merge", "last", "second");
     purge(closed, "first");
+    assertEquals("in", closed.grant("last", PASSWORD));
     assertEquals(3, keycloak.rowsOf("f:closed:last"), "the notes of merge, defaults and revision");
     keycloak.cluster.command("realm", "delete", "closed", "--confirm", "closed", "--grace", "0s");
     awaitReceipt(closed, "last");
