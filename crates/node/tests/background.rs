@@ -273,7 +273,14 @@ async fn one_round_deletes_all_audit_records_that_are_too_old() {
     // The first round may come before the log clock has moved.
     sleep(Duration::from_secs(40)).await;
     let left = Api::of(&cluster, 1).ok("ListAuditRecords", json!({})).await;
-    assert!(left["records"].is_null(), "{left}");
+    let methods = Vec::from_iter(
+        left["records"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|one| &one["method"]),
+    );
+    assert_eq!(methods, ["holdfast.v1.ClusterService/ConfirmTime"]);
 }
 
 #[tokio::test(start_paused = true)]

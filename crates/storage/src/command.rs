@@ -395,6 +395,9 @@ mod tests {
             }),
             1 => any::<u64>().prop_map(|index| Body::TrimChanges { index }),
             1 => any::<u32>().prop_map(|level| Body::RaiseFeatureLevel { level }),
+            1 => (0..=Stamp::ERA_MAX, any::<u64>(), arbitrary_mutation()).prop_map(|(era, floor, record)| {
+                Body::SetClock { era, request_floor: Millis(floor), record }
+            }),
             1 => arbitrary_sequenced().prop_map(Body::Sequenced),
         ]
     }

@@ -15,7 +15,7 @@ use holdfast_keys::RootKeys;
 use holdfast_machine::{ApplyError, SequencedRow, State, Tables, apply, layout};
 use holdfast_storage::engine::{Row, View};
 use holdfast_storage::schema::ledger;
-use holdfast_types::{ConsistencyToken, Family, Feature, Millis, RealmNumber, ShardId};
+use holdfast_types::{ConsistencyToken, Corrections, Family, Feature, Millis, RealmNumber, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::rows::Rows;
@@ -70,6 +70,13 @@ impl Archive {
         let take = |_, (key, value): &Row| meta.set(key, Some(value));
         archive.search(&[(Family::Meta, [0; 4])], take).await?;
         Ok(Archive { meta, ..archive })
+    }
+
+    /// The corrections of the log clock since the full backup.
+    pub(crate) async fn corrections(&self) -> Result<Corrections, Error> {
+        let archive = LogArchive::new(&self.backups.place, &self.manifest.cluster_id);
+        let found = archive.corrections(&self.log, &self.backups.keys).await?;
+        Ok(found.corrections)
     }
 
     /// Gives `take` the rows of the full backup that have these sorted heads.

@@ -98,7 +98,7 @@ pub(crate) fn plan(
         last_event = entry
             .events
             .last()
-            .map_or(last_event, |event| event.stamp.millis());
+            .map_or(last_event, |event| job.corrections.time_of(event.stamp));
         item_event = entry
             .events
             .into_iter()

@@ -51,12 +51,13 @@ impl Past {
         let erased = || Error::NotFound(format!("account {id} was purged, so its past is not shown"));
         let live = cluster.account(id).await?.ok_or_else(erased)?;
         let stored = AccountId::new(live.account_id).map_err(|error| Error::Invalid(error.reason))?;
+        let mut archive = Archive::open(cluster, backups, moment).await?;
         let job = Job {
+            corrections: archive.corrections().await?,
             accounts: [stored.clone()].into(),
             since: moment.unwrap_or_default().plus(1),
             ..Job::default()
         };
-        let mut archive = Archive::open(cluster, backups, moment).await?;
         let mut survey = Survey::of(&archive, &job, with_sealed).await?;
         survey.wanted.add(&survey.realm.value, &stored);
         let mut trails = Trails::read(&mut archive, &survey, Vec::new(), usize::MAX).await?;

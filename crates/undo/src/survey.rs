@@ -10,7 +10,7 @@ use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
 use holdfast_keys::Keyring;
 use holdfast_machine::{SequencedRow, envelope, layout};
 use holdfast_storage::schema::{account, change, keys, realm};
-use holdfast_types::{AccountId, Family, Millis, Realm, RealmNumber, RequestId, RowKind};
+use holdfast_types::{AccountId, Corrections, Family, Millis, Realm, RealmNumber, RequestId, RowKind};
 
 use crate::Error;
 use crate::archive::Archive;
@@ -36,11 +36,13 @@ pub struct Job {
     pub since: Millis,
     /// Its changes are before this time.
     pub until: Option<Millis>,
+    /// What turns stamps into true times. It is read from the archived log.
+    pub corrections: Corrections,
 }
 
 impl Job {
     pub(crate) fn has(&self, event: &Event) -> bool {
-        let (time, event) = (event.stamp.millis(), &event.value);
+        let (time, event) = (self.corrections.time_of(event.stamp), &event.value);
         let is =
             |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
         time >= self.since
@@ -155,14 +157,15 @@ impl PastRules {
         let Some(Versioned { value, stamp }) = realm else {
             return;
         };
-        if stamp.millis() < job.since {
+        let time = job.corrections.time_of(stamp);
+        if time < job.since {
             self.unseen.clear();
         }
         for (name, rules) in &value.config.collections {
             if rules.is_secret() || rules.may_have_tokens() {
                 self.secret.insert(name.clone());
             }
-            if !rules.feed && job.until.is_none_or(|until| stamp.millis() < until) {
+            if !rules.feed && job.until.is_none_or(|until| time < until) {
                 self.unseen.insert(name.clone());
             }
         }

@@ -77,10 +77,9 @@ impl Trails {
                     trails.put((owner, at, part), row.2.as_deref());
                 } else if at != BEFORE
                     && let Some(event) = new_event(realm.number, index, row)?
+                    && let Some(owner) = trails.name(wanted, &account::key(realm, &event.value.account))
                 {
-                    if let Some(owner) = trails.name(wanted, &account::key(realm, &event.value.account)) {
-                        trails.put((owner, at, Part::Event(position)), row.2.as_deref());
-                    }
+                    trails.put((owner, at, Part::Event(position)), row.2.as_deref());
                 }
             }
             Ok(())

@@ -79,6 +79,7 @@ impl Undo {
                 .extend(id.other_spellings().into_iter().chain([id]).filter(is_stored));
         }
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
+        job.corrections = archive.corrections().await?;
         let mut survey = Survey::of(&archive, &job, true).await?;
         if survey.wanted.count() == 0 {
             let mut why = format!("no change in {} matches", writer.cluster.realm);

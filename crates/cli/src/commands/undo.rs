@@ -5,7 +5,7 @@ pub(super) mod writing;
 
 use clap::{ArgGroup, Args};
 use holdfast_node::SystemClock;
-use holdfast_types::{AccountId, Clock, Millis, RequestId};
+use holdfast_types::{AccountId, Clock, Corrections, Millis, RequestId};
 use holdfast_undo::{Job, Options};
 
 use self::sources::{Sources, moment};
@@ -62,6 +62,7 @@ pub(crate) struct Undo {
 /// Runs the command.
 pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
     let job = Job {
+        corrections: Corrections::default(),
         actor: undo.by_actor.clone(),
         caller: undo.by_caller.clone(),
         import: undo.by_import,

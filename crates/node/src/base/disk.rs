@@ -1,9 +1,9 @@
 //! The disk guard: stops growth before the log runs out of space.
 //!
-//! A full disk makes a sync fail, and a failed sync stops the node. So creates and imports are
-//! refused while less than the reserve is free. Reads still work. So do updates and deletes,
-//! because clients need them to free space. Creates and imports resume once 10 % more than the
-//! reserve is free.
+//! A full disk makes a sync fail, and a failed sync stops the node. So new accounts and new items
+//! are refused while less than the reserve is free. Reads still work. So do updates and deletes,
+//! because clients need them to free space. The refusals end once 10 % more than the reserve is
+//! free.
 //!
 //! Compaction writes its new tables before it deletes the old ones, and a large store has large
 //! tables. So the reserve grows with the data.
@@ -58,13 +58,13 @@ impl DiskGuard {
                 tracing::warn!(
                     free_bytes = free,
                     reserve_bytes,
-                    "the disk is nearly full: creates and imports are refused"
+                    "the disk is nearly full: new accounts and items are refused"
                 );
             } else {
                 reached!("disk.has-room-again");
                 tracing::info!(
                     free_bytes = free,
-                    "the disk has space again: creates and imports are accepted"
+                    "the disk has space again: new accounts and items are accepted"
                 );
             }
         }
@@ -79,12 +79,12 @@ impl DiskGuard {
             .store(nearly_full > others / 2, Ordering::Relaxed);
     }
 
-    /// Whether creates and imports must wait because of other members' disks.
+    /// Whether new accounts and items must wait because of other members' disks.
     pub(crate) fn quorum_nearly_full(&self) -> bool {
         self.quorum_nearly_full.load(Ordering::Relaxed)
     }
 
-    /// Whether creates and imports must wait because of this node's disk.
+    /// Whether new accounts and items must wait because of this node's disk.
     pub(crate) fn nearly_full(&self) -> bool {
         self.nearly_full.load(Ordering::Relaxed)
     }
@@ -93,7 +93,7 @@ impl DiskGuard {
     pub(crate) fn alarm(&self) -> Option<String> {
         self.nearly_full().then(|| {
             format!(
-                "disk nearly full: {} MiB free, {} MiB must stay free; creates and imports are refused",
+                "disk nearly full: {} MiB free, {} MiB must stay free; new accounts and items are refused",
                 self.free_bytes.load(Ordering::Relaxed) >> 20,
                 self.reserve_bytes.load(Ordering::Relaxed) >> 20
             )

@@ -539,12 +539,12 @@ impl Default for TracesSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DiskSection {
-    /// Creates and imports are refused while less disk space than this is free, MiB, or less than a
-    /// fiftieth of the size of the stored data. Reads, updates and deletes still work. Creates and
-    /// imports resume once 10 % more is free. Default: 1024.
+    /// New accounts and new items are refused while less disk space than this is free, MiB, or less
+    /// than a fiftieth of the size of the stored data. Reads, updates and deletes still work. The
+    /// refusals end once 10 % more is free. Default: 1024.
     pub reserve_mib: u64,
-    /// Size of the ballast file in the data directory, MiB. If the disk is full, delete this file
-    /// to free space. 0 means no file. Default: 256.
+    /// Size of the ballast file in the data directory, MiB. The node deletes it when the disk is
+    /// about to run out. 0 means no file. Default: 256.
     pub ballast_mib: u64,
 }
 

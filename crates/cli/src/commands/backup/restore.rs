@@ -89,15 +89,9 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     drop(progress);
     let (position, state) = (restored.position, restored.restored.state().clone());
     let view = restored.restored.view();
-    let planned = restore
-        .erasures
-        .plan(
-            Some(found.place.clone()),
-            &manifest.cluster_id,
-            &view,
-            &keys,
-            &config,
-        )
+    let (place, erasures) = (Some(found.place.clone()), &restore.erasures);
+    let planned = erasures
+        .plan(place, &manifest.cluster_id, &view, &keys, &config)
         .await?;
     let left_out = Box::pin(LeftOut::read(
         &planned.archives,
