@@ -152,9 +152,8 @@ impl Erasing<'_> {
         }
         steps.sort_by_key(|(time, ..)| *time);
         for (time, realm, step) in steps {
-            // A time from a wrong future must not move the log clock there.
             InRealm::new(self, state, realm)
-                .take(step, time.min(self.latest()), &mut repeated)
+                .take(step, self.believed(time), &mut repeated)
                 .await?;
         }
         self.rise_above_the_ledger(state).await?;
@@ -188,6 +187,11 @@ impl Erasing<'_> {
     /// The latest time that a right clock can show.
     fn latest(&self) -> Millis {
         self.now.plus(CLOCK_SKEW_MS_MAX)
+    }
+
+    /// The present for a time from a wrong future, which must not move the log clock there.
+    fn believed(&self, time: Millis) -> Millis {
+        if time > self.latest() { self.now } else { time }
     }
 
     /// Begins a new era if the ledger has stamps that the new cluster's clock would not pass. Its
@@ -309,7 +313,7 @@ impl Erasing<'_> {
             .later
             .entries
             .last()
-            .map(|entry| entry.stamp.millis().plus(1).min(self.latest()));
+            .map(|entry| self.believed(entry.stamp.millis().plus(1)));
         let time = self.now.max(newest.unwrap_or_default());
         for realm in realms {
             let spared: Vec<_> = subjects(&realm.value, self.spared)

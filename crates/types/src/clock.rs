@@ -94,19 +94,37 @@ pub struct Correction {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Corrections(pub Vec<Correction>);
 
-impl Corrections {
-    /// By how much the time in this stamp was ahead.
-    pub fn error_ms(&self, stamp: Stamp) -> u64 {
+impl Correction {
+    fn covers(&self, stamp: Stamp) -> bool {
         // A leader of an earlier release may have stamped wrong times before `from`.
-        let covers = |one: &&Correction| {
-            stamp.era() == one.from.era() && (stamp >= one.from || stamp.millis() > one.next.millis())
-        };
-        self.0.iter().find(covers).map_or(0, |one| one.by_ms)
+        stamp.era() == self.from.era() && (stamp >= self.from || stamp.millis() > self.next.millis())
+    }
+}
+
+impl Corrections {
+    /// The stamp as the clock of the newest era would have made it. One error may have been
+    /// corrected in several steps.
+    pub fn corrected(&self, stamp: Stamp) -> Stamp {
+        self.0.iter().fold(stamp, |stamp, one| {
+            let by_ms = if one.covers(stamp) { one.by_ms } else { 0 };
+            Stamp::in_era(stamp.era().max(one.next.era()), stamp.millis().minus(by_ms))
+        })
     }
 
     /// The true time of a stamp.
     pub fn time_of(&self, stamp: Stamp) -> Millis {
-        stamp.millis().minus(self.error_ms(stamp))
+        self.corrected(stamp).millis()
+    }
+
+    /// The true time of an end that a row with this stamp stores. An end that the wrong clock had
+    /// passed long ago is from before the error. Any other may have been counted from it.
+    pub fn end_of(&self, row: Stamp, end: Millis) -> Millis {
+        let error_ms = row.millis().0 - self.time_of(row).0;
+        let near = row.millis().minus(error_ms / 2);
+        match self.0.iter().find(|one| one.covers(row)) {
+            Some(one) if end >= one.from.millis().min(near) => end.minus(error_ms),
+            _ => end,
+        }
     }
 
     /// The earliest stamp that a change at this true time can have.
@@ -175,5 +193,23 @@ mod tests {
             assert_eq!(corrections.stamp_at(Millis(time)), stamp);
             assert_eq!(corrections.time_of(stamp), Millis(time));
         }
+        let ends = [900, 5_900].map(|end| corrections.end_of(Stamp::first_of(Millis(5_250)), Millis(end)));
+        assert_eq!(
+            ends,
+            [Millis(900); 2],
+            "only the second was counted from the wrong time"
+        );
+    }
+
+    #[test]
+    fn an_error_may_be_corrected_in_two_steps() {
+        let step = |era, from, to| Correction {
+            from: Stamp::in_era(era, Millis(from)),
+            by_ms: 5_000,
+            next: Stamp::in_era(era + 1, Millis(to)),
+        };
+        let corrections = Corrections(vec![step(0, 10_100, 5_300), step(1, 5_300, 400)]);
+        assert_eq!(corrections.time_of(Stamp::first_of(Millis(10_200))), Millis(200));
+        assert_eq!(corrections.time_of(Stamp::first_of(Millis(50))), Millis(50));
     }
 }

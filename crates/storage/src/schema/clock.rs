@@ -80,11 +80,10 @@ impl Record<Clock> {
 pub(super) fn correct(view: &dyn View, row: &mut Versioned<Row>) -> Result<(), EngineError> {
     match &mut row.value {
         Row::Item(item) => correct_item(view, item)?,
-        // A code that is older than its row ends early. But none that was revoked comes back.
         Row::VerificationCodes(codes) => {
-            let error_ms = corrections(view)?.error_ms(row.stamp);
+            let corrections = corrections(view)?;
             for code in codes {
-                code.expire_time = code.expire_time.minus(error_ms);
+                code.expire_time = corrections.end_of(row.stamp, code.expire_time);
             }
         }
         _ => {}
@@ -97,10 +96,11 @@ pub(super) fn correct_item(view: &dyn View, item: &mut Item) -> Result<(), Engin
     let Some(start) = item.counted_from else {
         return Ok(());
     };
-    let error_ms = corrections(view)?.error_ms(start);
+    let corrected = corrections(view)?.corrected(start);
+    let error_ms = start.millis().0 - corrected.millis().0;
     if error_ms > 0 {
         item.expire_time = item.expire_time.map(|time| time.minus(error_ms));
-        item.counted_from = None;
+        item.counted_from = Some(corrected);
     }
     Ok(())
 }

@@ -119,17 +119,18 @@ impl Selected {
     async fn find(&self) -> Result<Found, Failure> {
         let place = Place::open(&self.place).map_err(failed)?;
         let place = place.with_patience(patience());
-        let (mut manifest, mut until) = self.choose(&place, self.until.moment(), None).await?;
-        // If the cluster's clock was once set back, its log does not show true times.
-        if let Some(Moment::Time(time)) = until {
-            let archive = LogArchive::new(&place, &manifest.cluster_id);
-            let moment = archive.moment_at(time, &self.keys()?).await.map_err(failed)?;
-            if Some(moment) != until {
-                (manifest, until) = self
-                    .choose(&place, Some(moment), Some(manifest.cluster_id))
-                    .await?;
-            }
+        let (mut moment, mut cluster) = (self.until.moment(), None);
+        // If the cluster's clock was once set back, its log and its backups do not show true times.
+        if let Some(Moment::Time(time)) = moment {
+            let (any, _) = match self.choose(&place, moment, None).await {
+                Ok(found) => found,
+                Err(failure) => self.choose(&place, None, None).await.map_err(|_| failure)?,
+            };
+            let archive = LogArchive::new(&place, &any.cluster_id);
+            moment = Some(archive.moment_at(time, &self.keys()?).await.map_err(failed)?);
+            cluster = Some(any.cluster_id);
         }
+        let (manifest, until) = self.choose(&place, moment, cluster).await?;
         if until.is_some_and(|until| !manifest.is_until(until)) {
             let name = &manifest.name;
             let why = format!("the backup {name} is of a later moment, so it cannot be the beginning");
