@@ -39,8 +39,8 @@ type BatchServiceClient interface {
 	// INVALID_FIELD before any call begins. If the stream breaks later, the calls without an answer
 	// have an unknown outcome.
 	//
-	// Unread responses over 4 KiB may take a sixteenth of the node's memory budget. A call beyond
-	// that fails with OVERLOADED and an unknown outcome. Repeat it alone.
+	// Unread responses over 4 KiB share a quarter of the node's memory budget with other calls. A
+	// call beyond that fails with OVERLOADED and an unknown outcome. Repeat it alone.
 	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BatchResponse], error)
 }
 
@@ -86,8 +86,8 @@ type BatchServiceServer interface {
 	// INVALID_FIELD before any call begins. If the stream breaks later, the calls without an answer
 	// have an unknown outcome.
 	//
-	// Unread responses over 4 KiB may take a sixteenth of the node's memory budget. A call beyond
-	// that fails with OVERLOADED and an unknown outcome. Repeat it alone.
+	// Unread responses over 4 KiB share a quarter of the node's memory budget with other calls. A
+	// call beyond that fails with OVERLOADED and an unknown outcome. Repeat it alone.
 	Batch(*BatchRequest, grpc.ServerStreamingServer[BatchResponse]) error
 	mustEmbedUnimplementedBatchServiceServer()
 }

@@ -147,11 +147,11 @@ type AlarmKind int32
 const (
 	// Not specified.
 	AlarmKind_ALARM_KIND_UNSPECIFIED AlarmKind = 0
-	// The disk is nearly full; creates and imports are refused.
+	// The disk is nearly full; new accounts and new items are refused.
 	AlarmKind_ALARM_KIND_DISK_FULL AlarmKind = 1
 	// A shard has had no leader for longer than elections take.
 	AlarmKind_ALARM_KIND_NO_LEADER AlarmKind = 2
-	// The node's clock differs too much from its peers' clocks.
+	// The node's clock differs too much from its peers' clocks, or has jumped without them.
 	AlarmKind_ALARM_KIND_CLOCK_SKEW AlarmKind = 3
 	// A member is unreachable or far behind.
 	AlarmKind_ALARM_KIND_MEMBER_LAGS AlarmKind = 4
@@ -205,6 +205,9 @@ const (
 	// A duty has failed for five minutes, or has taken no step for half an hour. The message names
 	// the duty and its error.
 	AlarmKind_ALARM_KIND_DUTY_STUCK AlarmKind = 23
+	// The clocks of the nodes have leapt together, or time has passed while no node ran. What cannot
+	// be undone is held back. The message gives the size of the leap, and what to do.
+	AlarmKind_ALARM_KIND_CLOCK_LEAPT AlarmKind = 24
 )
 
 // Enum value maps for AlarmKind.
@@ -234,6 +237,7 @@ var (
 		21: "ALARM_KIND_SHARE_NEARLY_USED",
 		22: "ALARM_KIND_RETENTION_BEHIND",
 		23: "ALARM_KIND_DUTY_STUCK",
+		24: "ALARM_KIND_CLOCK_LEAPT",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -260,6 +264,7 @@ var (
 		"ALARM_KIND_SHARE_NEARLY_USED":          21,
 		"ALARM_KIND_RETENTION_BEHIND":           22,
 		"ALARM_KIND_DUTY_STUCK":                 23,
+		"ALARM_KIND_CLOCK_LEAPT":                24,
 	}
 )
 
@@ -2882,6 +2887,126 @@ func (x *FinalizeUpgradeResponse) GetFeatureLevel() uint32 {
 	return 0
 }
 
+// Request of ConfirmTime.
+type ConfirmTimeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Actor and reason.
+	Context *RequestContext `protobuf:"bytes,1,opt,name=context,proto3" json:"context,omitempty"`
+	// The present time, as the caller knows it.
+	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmTimeRequest) Reset() {
+	*x = ConfirmTimeRequest{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmTimeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmTimeRequest) ProtoMessage() {}
+
+func (x *ConfirmTimeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmTimeRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmTimeRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ConfirmTimeRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+func (x *ConfirmTimeRequest) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+// Response of ConfirmTime.
+type ConfirmTimeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The leap forward that was confirmed. Zero: there was none.
+	Confirmed *durationpb.Duration `protobuf:"bytes,1,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// By how much the cluster's time was set back. Zero: it was not ahead.
+	SetBack *durationpb.Duration `protobuf:"bytes,2,opt,name=set_back,json=setBack,proto3" json:"set_back,omitempty"`
+	// Set if request ids that are created before this time are refused. An earlier release has then
+	// deleted the records of requests too early.
+	OldestBirthTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=oldest_birth_time,json=oldestBirthTime,proto3" json:"oldest_birth_time,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *ConfirmTimeResponse) Reset() {
+	*x = ConfirmTimeResponse{}
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmTimeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmTimeResponse) ProtoMessage() {}
+
+func (x *ConfirmTimeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmTimeResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmTimeResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *ConfirmTimeResponse) GetConfirmed() *durationpb.Duration {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
+func (x *ConfirmTimeResponse) GetSetBack() *durationpb.Duration {
+	if x != nil {
+		return x.SetBack
+	}
+	return nil
+}
+
+func (x *ConfirmTimeResponse) GetOldestBirthTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OldestBirthTime
+	}
+	return nil
+}
+
 // Request of TriggerSnapshot.
 type TriggerSnapshotRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2893,7 +3018,7 @@ type TriggerSnapshotRequest struct {
 
 func (x *TriggerSnapshotRequest) Reset() {
 	*x = TriggerSnapshotRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +3030,7 @@ func (x *TriggerSnapshotRequest) String() string {
 func (*TriggerSnapshotRequest) ProtoMessage() {}
 
 func (x *TriggerSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[34]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3043,7 @@ func (x *TriggerSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TriggerSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{34}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TriggerSnapshotRequest) GetContext() *RequestContext {
@@ -2942,7 +3067,7 @@ type TriggerSnapshotResponse struct {
 
 func (x *TriggerSnapshotResponse) Reset() {
 	*x = TriggerSnapshotResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2954,7 +3079,7 @@ func (x *TriggerSnapshotResponse) String() string {
 func (*TriggerSnapshotResponse) ProtoMessage() {}
 
 func (x *TriggerSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[35]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2967,7 +3092,7 @@ func (x *TriggerSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TriggerSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{35}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TriggerSnapshotResponse) GetSnapshotIndex() uint64 {
@@ -3007,7 +3132,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +3144,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[36]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +3157,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{36}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ExportStateRequest) GetConsistency() *Consistency {
@@ -3083,7 +3208,7 @@ type ReleaseStateRequest struct {
 
 func (x *ReleaseStateRequest) Reset() {
 	*x = ReleaseStateRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3220,7 @@ func (x *ReleaseStateRequest) String() string {
 func (*ReleaseStateRequest) ProtoMessage() {}
 
 func (x *ReleaseStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[37]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3233,7 @@ func (x *ReleaseStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseStateRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseStateRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{37}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReleaseStateRequest) GetKeptState() string {
@@ -3134,7 +3259,7 @@ type ReleaseStateResponse struct {
 
 func (x *ReleaseStateResponse) Reset() {
 	*x = ReleaseStateResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3271,7 @@ func (x *ReleaseStateResponse) String() string {
 func (*ReleaseStateResponse) ProtoMessage() {}
 
 func (x *ReleaseStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[38]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3284,7 @@ func (x *ReleaseStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseStateResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseStateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{38}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
 }
 
 // One response message of ExportState.
@@ -3178,7 +3303,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3190,7 +3315,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[39]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3203,7 +3328,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{39}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ExportStateResponse) GetPayload() isExportStateResponse_Payload {
@@ -3285,7 +3410,7 @@ type StateHeader struct {
 
 func (x *StateHeader) Reset() {
 	*x = StateHeader{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3422,7 @@ func (x *StateHeader) String() string {
 func (*StateHeader) ProtoMessage() {}
 
 func (x *StateHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[40]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3435,7 @@ func (x *StateHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateHeader.ProtoReflect.Descriptor instead.
 func (*StateHeader) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{40}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StateHeader) GetClusterId() string {
@@ -3406,7 +3531,7 @@ type GetOverviewRequest struct {
 
 func (x *GetOverviewRequest) Reset() {
 	*x = GetOverviewRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3418,7 +3543,7 @@ func (x *GetOverviewRequest) String() string {
 func (*GetOverviewRequest) ProtoMessage() {}
 
 func (x *GetOverviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[41]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3431,7 +3556,7 @@ func (x *GetOverviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOverviewRequest.ProtoReflect.Descriptor instead.
 func (*GetOverviewRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{41}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
 }
 
 // Response of GetOverview.
@@ -3462,7 +3587,7 @@ type GetOverviewResponse struct {
 
 func (x *GetOverviewResponse) Reset() {
 	*x = GetOverviewResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3474,7 +3599,7 @@ func (x *GetOverviewResponse) String() string {
 func (*GetOverviewResponse) ProtoMessage() {}
 
 func (x *GetOverviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[42]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3487,7 +3612,7 @@ func (x *GetOverviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOverviewResponse.ProtoReflect.Descriptor instead.
 func (*GetOverviewResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{42}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetOverviewResponse) GetClusterId() string {
@@ -3576,7 +3701,7 @@ type RealmOverview struct {
 
 func (x *RealmOverview) Reset() {
 	*x = RealmOverview{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3588,7 +3713,7 @@ func (x *RealmOverview) String() string {
 func (*RealmOverview) ProtoMessage() {}
 
 func (x *RealmOverview) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[43]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3601,7 +3726,7 @@ func (x *RealmOverview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RealmOverview.ProtoReflect.Descriptor instead.
 func (*RealmOverview) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{43}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RealmOverview) GetRealmId() string {
@@ -3680,7 +3805,7 @@ type NodeOverview struct {
 
 func (x *NodeOverview) Reset() {
 	*x = NodeOverview{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3817,7 @@ func (x *NodeOverview) String() string {
 func (*NodeOverview) ProtoMessage() {}
 
 func (x *NodeOverview) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[44]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3830,7 @@ func (x *NodeOverview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeOverview.ProtoReflect.Descriptor instead.
 func (*NodeOverview) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{44}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NodeOverview) GetNodeId() uint64 {
@@ -3777,7 +3902,7 @@ type NodeEvent struct {
 
 func (x *NodeEvent) Reset() {
 	*x = NodeEvent{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3789,7 +3914,7 @@ func (x *NodeEvent) String() string {
 func (*NodeEvent) ProtoMessage() {}
 
 func (x *NodeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[45]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3802,7 +3927,7 @@ func (x *NodeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEvent.ProtoReflect.Descriptor instead.
 func (*NodeEvent) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{45}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NodeEvent) GetEventTime() *timestamppb.Timestamp {
@@ -3842,7 +3967,7 @@ type LoadSample struct {
 
 func (x *LoadSample) Reset() {
 	*x = LoadSample{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +3979,7 @@ func (x *LoadSample) String() string {
 func (*LoadSample) ProtoMessage() {}
 
 func (x *LoadSample) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[46]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +3992,7 @@ func (x *LoadSample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadSample.ProtoReflect.Descriptor instead.
 func (*LoadSample) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{46}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LoadSample) GetEndTime() *timestamppb.Timestamp {
@@ -3941,7 +4066,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4078,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[47]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4091,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{47}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *NodeLoad) GetWindow() *durationpb.Duration {
@@ -4032,7 +4157,7 @@ type CallerLoad struct {
 
 func (x *CallerLoad) Reset() {
 	*x = CallerLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4044,7 +4169,7 @@ func (x *CallerLoad) String() string {
 func (*CallerLoad) ProtoMessage() {}
 
 func (x *CallerLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[48]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4182,7 @@ func (x *CallerLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLoad.ProtoReflect.Descriptor instead.
 func (*CallerLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{48}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CallerLoad) GetCaller() string {
@@ -4122,7 +4247,7 @@ type MethodLoad struct {
 
 func (x *MethodLoad) Reset() {
 	*x = MethodLoad{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4134,7 +4259,7 @@ func (x *MethodLoad) String() string {
 func (*MethodLoad) ProtoMessage() {}
 
 func (x *MethodLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[49]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4147,7 +4272,7 @@ func (x *MethodLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodLoad.ProtoReflect.Descriptor instead.
 func (*MethodLoad) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{49}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MethodLoad) GetMethod() string {
@@ -4203,7 +4328,7 @@ type QueueStatus struct {
 
 func (x *QueueStatus) Reset() {
 	*x = QueueStatus{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4340,7 @@ func (x *QueueStatus) String() string {
 func (*QueueStatus) ProtoMessage() {}
 
 func (x *QueueStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[50]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4353,7 @@ func (x *QueueStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueStatus.ProtoReflect.Descriptor instead.
 func (*QueueStatus) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{50}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *QueueStatus) GetQueue() string {
@@ -4283,7 +4408,7 @@ type RequestTiming struct {
 
 func (x *RequestTiming) Reset() {
 	*x = RequestTiming{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4295,7 +4420,7 @@ func (x *RequestTiming) String() string {
 func (*RequestTiming) ProtoMessage() {}
 
 func (x *RequestTiming) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[51]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4308,7 +4433,7 @@ func (x *RequestTiming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestTiming.ProtoReflect.Descriptor instead.
 func (*RequestTiming) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{51}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RequestTiming) GetEndTime() *timestamppb.Timestamp {
@@ -4374,7 +4499,7 @@ type RequestStage struct {
 
 func (x *RequestStage) Reset() {
 	*x = RequestStage{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4511,7 @@ func (x *RequestStage) String() string {
 func (*RequestStage) ProtoMessage() {}
 
 func (x *RequestStage) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[52]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4524,7 @@ func (x *RequestStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestStage.ProtoReflect.Descriptor instead.
 func (*RequestStage) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{52}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RequestStage) GetStage() string {
@@ -4431,7 +4556,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4568,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[53]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4581,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{53}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Backup) GetName() string {
@@ -4494,7 +4619,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4631,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[54]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4644,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{54}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -4547,7 +4672,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[55]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4684,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[55]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4697,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{55}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetLogLevelResponse) GetLevel() string {
@@ -4595,7 +4720,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[56]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4732,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[56]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4745,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{56}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RecordBackupRequest) GetBackup() *Backup {
@@ -4648,7 +4773,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[57]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4660,7 +4785,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[57]
+	mi := &file_holdfast_v1_cluster_service_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4673,7 +4798,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{57}
+	return file_holdfast_v1_cluster_service_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RecordBackupResponse) GetLastBackup() *Backup {
@@ -4890,7 +5015,14 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16FinalizeUpgradeRequest\x12;\n" +
 	"\acontext\x18\x01 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\">\n" +
 	"\x17FinalizeUpgradeResponse\x12#\n" +
-	"\rfeature_level\x18\x01 \x01(\rR\ffeatureLevel\"U\n" +
+	"\rfeature_level\x18\x01 \x01(\rR\ffeatureLevel\"\x87\x01\n" +
+	"\x12ConfirmTimeRequest\x12;\n" +
+	"\acontext\x18\x01 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x124\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x02R\x04time\"\xcc\x01\n" +
+	"\x13ConfirmTimeResponse\x127\n" +
+	"\tconfirmed\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\tconfirmed\x124\n" +
+	"\bset_back\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\asetBack\x12F\n" +
+	"\x11oldest_birth_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x0foldestBirthTime\"U\n" +
 	"\x16TriggerSnapshotRequest\x12;\n" +
 	"\acontext\x18\x01 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"c\n" +
 	"\x17TriggerSnapshotResponse\x12%\n" +
@@ -5044,7 +5176,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xf2\x05\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\x8e\x06\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -5070,7 +5202,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x1aALARM_KIND_MAY_FOUND_AGAIN\x10\x14\x12 \n" +
 	"\x1cALARM_KIND_SHARE_NEARLY_USED\x10\x15\x12\x1f\n" +
 	"\x1bALARM_KIND_RETENTION_BEHIND\x10\x16\x12\x19\n" +
-	"\x15ALARM_KIND_DUTY_STUCK\x10\x17*\xb1\x01\n" +
+	"\x15ALARM_KIND_DUTY_STUCK\x10\x17\x12\x1a\n" +
+	"\x16ALARM_KIND_CLOCK_LEAPT\x10\x18*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +
@@ -5081,7 +5214,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\fSnapshotStep\x12\x1d\n" +
 	"\x19SNAPSHOT_STEP_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15SNAPSHOT_STEP_SENDING\x10\x01\x12\x1c\n" +
-	"\x18SNAPSHOT_STEP_INSTALLING\x10\x022\x92\x0f\n" +
+	"\x18SNAPSHOT_STEP_INSTALLING\x10\x022\x80\x10\n" +
 	"\x0eClusterService\x12\x8b\x01\n" +
 	"\tGetStatus\x12\x1d.holdfast.v1.GetStatusRequest\x1a\x1e.holdfast.v1.GetStatusResponse\"?\x92\x8a#;\b\x01\x10\x03\x18\x01 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12m\n" +
 	"\vInitCluster\x12\x1f.holdfast.v1.InitClusterRequest\x1a .holdfast.v1.InitClusterResponse\"\x1b\x92\x8a#\x17\b\x03\x10\x04\x18\x01 <(\xd8\x042\boperator8\x02\x12j\n" +
@@ -5093,7 +5226,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x12SetMemberAddresses\x12&.holdfast.v1.SetMemberAddressesRequest\x1a'.holdfast.v1.SetMemberAddressesResponse\"\x1b\x92\x8a#\x17\b\x04\x10\x01\x18\x01 \x1e(\xd8\x042\boperator8\x02\x12\x81\x01\n" +
 	"\x12TransferLeadership\x12&.holdfast.v1.TransferLeadershipRequest\x1a'.holdfast.v1.TransferLeadershipResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x01 \x0f(<2\boperator8\x02\x12[\n" +
 	"\x05Drain\x12\x19.holdfast.v1.DrainRequest\x1a\x1a.holdfast.v1.DrainResponse\"\x1b\x92\x8a#\x17\b\x03\x10\x04\x18\x01 \x1e(\xd8\x042\boperator8\x02\x12x\n" +
-	"\x0fFinalizeUpgrade\x12#.holdfast.v1.FinalizeUpgradeRequest\x1a$.holdfast.v1.FinalizeUpgradeResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x01 \x1e(<2\boperator8\x02\x12y\n" +
+	"\x0fFinalizeUpgrade\x12#.holdfast.v1.FinalizeUpgradeRequest\x1a$.holdfast.v1.FinalizeUpgradeResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x01 \x1e(<2\boperator8\x02\x12l\n" +
+	"\vConfirmTime\x12\x1f.holdfast.v1.ConfirmTimeRequest\x1a .holdfast.v1.ConfirmTimeResponse\"\x1a\x92\x8a#\x16\b\x03\x10\x01\x18\x01 \x1e(<2\boperator8\x02\x12y\n" +
 	"\x0fTriggerSnapshot\x12#.holdfast.v1.TriggerSnapshotRequest\x1a$.holdfast.v1.TriggerSnapshotResponse\"\x1b\x92\x8a#\x17\b\x04\x10\x04\x18\x01 <(\xd8\x042\boperator8\x02\x12r\n" +
 	"\vExportState\x12\x1f.holdfast.v1.ExportStateRequest\x1a .holdfast.v1.ExportStateResponse\"\x1e\x92\x8a#\x1a\b\x01\x10\x04\x18\x04 \x80\xa3\x05(\x80\xa3\x052\boperator8\x040\x01\x12p\n" +
 	"\fReleaseState\x12 .holdfast.v1.ReleaseStateRequest\x1a!.holdfast.v1.ReleaseStateResponse\"\x1b\x92\x8a#\x17\b\x03\x10\x04\x18\x01 <(\xd8\x042\boperator8\x02\x12\x91\x01\n" +
@@ -5117,7 +5251,7 @@ func file_holdfast_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(MemberRole)(0),                    // 0: holdfast.v1.MemberRole
 	(ServingState)(0),                  // 1: holdfast.v1.ServingState
@@ -5158,165 +5292,174 @@ var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(*DrainResponse)(nil),              // 36: holdfast.v1.DrainResponse
 	(*FinalizeUpgradeRequest)(nil),     // 37: holdfast.v1.FinalizeUpgradeRequest
 	(*FinalizeUpgradeResponse)(nil),    // 38: holdfast.v1.FinalizeUpgradeResponse
-	(*TriggerSnapshotRequest)(nil),     // 39: holdfast.v1.TriggerSnapshotRequest
-	(*TriggerSnapshotResponse)(nil),    // 40: holdfast.v1.TriggerSnapshotResponse
-	(*ExportStateRequest)(nil),         // 41: holdfast.v1.ExportStateRequest
-	(*ReleaseStateRequest)(nil),        // 42: holdfast.v1.ReleaseStateRequest
-	(*ReleaseStateResponse)(nil),       // 43: holdfast.v1.ReleaseStateResponse
-	(*ExportStateResponse)(nil),        // 44: holdfast.v1.ExportStateResponse
-	(*StateHeader)(nil),                // 45: holdfast.v1.StateHeader
-	(*GetOverviewRequest)(nil),         // 46: holdfast.v1.GetOverviewRequest
-	(*GetOverviewResponse)(nil),        // 47: holdfast.v1.GetOverviewResponse
-	(*RealmOverview)(nil),              // 48: holdfast.v1.RealmOverview
-	(*NodeOverview)(nil),               // 49: holdfast.v1.NodeOverview
-	(*NodeEvent)(nil),                  // 50: holdfast.v1.NodeEvent
-	(*LoadSample)(nil),                 // 51: holdfast.v1.LoadSample
-	(*NodeLoad)(nil),                   // 52: holdfast.v1.NodeLoad
-	(*CallerLoad)(nil),                 // 53: holdfast.v1.CallerLoad
-	(*MethodLoad)(nil),                 // 54: holdfast.v1.MethodLoad
-	(*QueueStatus)(nil),                // 55: holdfast.v1.QueueStatus
-	(*RequestTiming)(nil),              // 56: holdfast.v1.RequestTiming
-	(*RequestStage)(nil),               // 57: holdfast.v1.RequestStage
-	(*Backup)(nil),                     // 58: holdfast.v1.Backup
-	(*SetLogLevelRequest)(nil),         // 59: holdfast.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),        // 60: holdfast.v1.SetLogLevelResponse
-	(*RecordBackupRequest)(nil),        // 61: holdfast.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),       // 62: holdfast.v1.RecordBackupResponse
-	(*Location)(nil),                   // 63: holdfast.v1.Location
-	(*timestamppb.Timestamp)(nil),      // 64: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 65: google.protobuf.Duration
-	(*RequestContext)(nil),             // 66: holdfast.v1.RequestContext
-	(*Consistency)(nil),                // 67: holdfast.v1.Consistency
+	(*ConfirmTimeRequest)(nil),         // 39: holdfast.v1.ConfirmTimeRequest
+	(*ConfirmTimeResponse)(nil),        // 40: holdfast.v1.ConfirmTimeResponse
+	(*TriggerSnapshotRequest)(nil),     // 41: holdfast.v1.TriggerSnapshotRequest
+	(*TriggerSnapshotResponse)(nil),    // 42: holdfast.v1.TriggerSnapshotResponse
+	(*ExportStateRequest)(nil),         // 43: holdfast.v1.ExportStateRequest
+	(*ReleaseStateRequest)(nil),        // 44: holdfast.v1.ReleaseStateRequest
+	(*ReleaseStateResponse)(nil),       // 45: holdfast.v1.ReleaseStateResponse
+	(*ExportStateResponse)(nil),        // 46: holdfast.v1.ExportStateResponse
+	(*StateHeader)(nil),                // 47: holdfast.v1.StateHeader
+	(*GetOverviewRequest)(nil),         // 48: holdfast.v1.GetOverviewRequest
+	(*GetOverviewResponse)(nil),        // 49: holdfast.v1.GetOverviewResponse
+	(*RealmOverview)(nil),              // 50: holdfast.v1.RealmOverview
+	(*NodeOverview)(nil),               // 51: holdfast.v1.NodeOverview
+	(*NodeEvent)(nil),                  // 52: holdfast.v1.NodeEvent
+	(*LoadSample)(nil),                 // 53: holdfast.v1.LoadSample
+	(*NodeLoad)(nil),                   // 54: holdfast.v1.NodeLoad
+	(*CallerLoad)(nil),                 // 55: holdfast.v1.CallerLoad
+	(*MethodLoad)(nil),                 // 56: holdfast.v1.MethodLoad
+	(*QueueStatus)(nil),                // 57: holdfast.v1.QueueStatus
+	(*RequestTiming)(nil),              // 58: holdfast.v1.RequestTiming
+	(*RequestStage)(nil),               // 59: holdfast.v1.RequestStage
+	(*Backup)(nil),                     // 60: holdfast.v1.Backup
+	(*SetLogLevelRequest)(nil),         // 61: holdfast.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),        // 62: holdfast.v1.SetLogLevelResponse
+	(*RecordBackupRequest)(nil),        // 63: holdfast.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),       // 64: holdfast.v1.RecordBackupResponse
+	(*Location)(nil),                   // 65: holdfast.v1.Location
+	(*timestamppb.Timestamp)(nil),      // 66: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 67: google.protobuf.Duration
+	(*RequestContext)(nil),             // 68: holdfast.v1.RequestContext
+	(*Consistency)(nil),                // 69: holdfast.v1.Consistency
 }
 var file_holdfast_v1_cluster_service_proto_depIdxs = []int32{
 	0,   // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
 	5,   // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
-	63,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
+	65,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
 	6,   // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
 	10,  // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
 	17,  // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
 	1,   // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
-	64,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	66,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	5,   // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
 	15,  // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
 	16,  // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
 	14,  // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
-	64,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
+	66,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
 	13,  // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
 	11,  // 14: holdfast.v1.NodeStatus.duties:type_name -> holdfast.v1.DutyStatus
 	12,  // 15: holdfast.v1.NodeStatus.logs:type_name -> holdfast.v1.LogReach
-	64,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
-	64,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
-	65,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
-	65,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
-	64,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
-	65,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
+	66,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
+	66,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
+	67,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
+	67,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
+	66,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	67,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
 	2,   // 22: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
-	64,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
+	66,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
 	3,   // 24: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
-	64,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
-	65,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
+	66,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
+	67,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
 	7,   // 27: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
 	19,  // 28: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
 	18,  // 29: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
-	64,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
-	65,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
+	66,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
+	67,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
 	20,  // 32: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
 	4,   // 33: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
-	65,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
-	66,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
+	67,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
+	68,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
 	5,   // 36: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	66,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 38: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
-	66,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 40: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
-	66,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 42: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
 	5,   // 43: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	66,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 45: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
 	5,   // 46: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	66,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 48: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
-	66,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
-	66,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
 	10,  // 51: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
-	66,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
-	66,  // 53: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
-	67,  // 54: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
-	66,  // 55: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
-	66,  // 56: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
-	45,  // 57: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
-	64,  // 58: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
-	64,  // 59: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
-	49,  // 60: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
-	58,  // 61: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
-	48,  // 62: holdfast.v1.GetOverviewResponse.realms:type_name -> holdfast.v1.RealmOverview
-	10,  // 63: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
-	17,  // 64: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
-	52,  // 65: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
-	56,  // 66: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
-	51,  // 67: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
-	50,  // 68: holdfast.v1.NodeOverview.events:type_name -> holdfast.v1.NodeEvent
-	64,  // 69: holdfast.v1.NodeEvent.event_time:type_name -> google.protobuf.Timestamp
-	64,  // 70: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
-	65,  // 71: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
-	65,  // 72: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
-	65,  // 73: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
-	65,  // 74: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
-	54,  // 75: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
-	55,  // 76: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
-	53,  // 77: holdfast.v1.NodeLoad.callers:type_name -> holdfast.v1.CallerLoad
-	64,  // 78: holdfast.v1.CallerLoad.first_time:type_name -> google.protobuf.Timestamp
-	64,  // 79: holdfast.v1.CallerLoad.last_time:type_name -> google.protobuf.Timestamp
-	65,  // 80: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
-	65,  // 81: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
-	64,  // 82: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
-	65,  // 83: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
-	57,  // 84: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
-	65,  // 85: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
-	64,  // 86: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
-	66,  // 87: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
-	58,  // 88: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
-	66,  // 89: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
-	58,  // 90: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
-	8,   // 91: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
-	21,  // 92: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
-	23,  // 93: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
-	25,  // 94: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
-	27,  // 95: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
-	29,  // 96: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
-	31,  // 97: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
-	33,  // 98: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
-	35,  // 99: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
-	37,  // 100: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
-	39,  // 101: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
-	41,  // 102: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
-	42,  // 103: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
-	46,  // 104: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
-	59,  // 105: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
-	61,  // 106: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
-	9,   // 107: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
-	22,  // 108: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
-	24,  // 109: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
-	26,  // 110: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
-	28,  // 111: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
-	30,  // 112: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
-	32,  // 113: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
-	34,  // 114: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
-	36,  // 115: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
-	38,  // 116: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
-	40,  // 117: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
-	44,  // 118: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
-	43,  // 119: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
-	47,  // 120: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
-	60,  // 121: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
-	62,  // 122: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
-	107, // [107:123] is the sub-list for method output_type
-	91,  // [91:107] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	68,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 53: holdfast.v1.ConfirmTimeRequest.context:type_name -> holdfast.v1.RequestContext
+	66,  // 54: holdfast.v1.ConfirmTimeRequest.time:type_name -> google.protobuf.Timestamp
+	67,  // 55: holdfast.v1.ConfirmTimeResponse.confirmed:type_name -> google.protobuf.Duration
+	67,  // 56: holdfast.v1.ConfirmTimeResponse.set_back:type_name -> google.protobuf.Duration
+	66,  // 57: holdfast.v1.ConfirmTimeResponse.oldest_birth_time:type_name -> google.protobuf.Timestamp
+	68,  // 58: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 59: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
+	68,  // 60: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 61: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
+	47,  // 62: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
+	66,  // 63: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
+	66,  // 64: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
+	51,  // 65: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
+	60,  // 66: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
+	50,  // 67: holdfast.v1.GetOverviewResponse.realms:type_name -> holdfast.v1.RealmOverview
+	10,  // 68: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
+	17,  // 69: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
+	54,  // 70: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
+	58,  // 71: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
+	53,  // 72: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
+	52,  // 73: holdfast.v1.NodeOverview.events:type_name -> holdfast.v1.NodeEvent
+	66,  // 74: holdfast.v1.NodeEvent.event_time:type_name -> google.protobuf.Timestamp
+	66,  // 75: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
+	67,  // 76: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
+	67,  // 77: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
+	67,  // 78: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
+	67,  // 79: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
+	56,  // 80: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
+	57,  // 81: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
+	55,  // 82: holdfast.v1.NodeLoad.callers:type_name -> holdfast.v1.CallerLoad
+	66,  // 83: holdfast.v1.CallerLoad.first_time:type_name -> google.protobuf.Timestamp
+	66,  // 84: holdfast.v1.CallerLoad.last_time:type_name -> google.protobuf.Timestamp
+	67,  // 85: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
+	67,  // 86: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
+	66,  // 87: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
+	67,  // 88: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
+	59,  // 89: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
+	67,  // 90: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
+	66,  // 91: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
+	68,  // 92: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
+	60,  // 93: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
+	68,  // 94: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
+	60,  // 95: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
+	8,   // 96: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
+	21,  // 97: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
+	23,  // 98: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
+	25,  // 99: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
+	27,  // 100: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
+	29,  // 101: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
+	31,  // 102: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
+	33,  // 103: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
+	35,  // 104: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
+	37,  // 105: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
+	39,  // 106: holdfast.v1.ClusterService.ConfirmTime:input_type -> holdfast.v1.ConfirmTimeRequest
+	41,  // 107: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
+	43,  // 108: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
+	44,  // 109: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
+	48,  // 110: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
+	61,  // 111: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
+	63,  // 112: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
+	9,   // 113: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
+	22,  // 114: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
+	24,  // 115: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
+	26,  // 116: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
+	28,  // 117: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
+	30,  // 118: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
+	32,  // 119: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
+	34,  // 120: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
+	36,  // 121: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
+	38,  // 122: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
+	40,  // 123: holdfast.v1.ClusterService.ConfirmTime:output_type -> holdfast.v1.ConfirmTimeResponse
+	42,  // 124: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
+	46,  // 125: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
+	45,  // 126: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
+	49,  // 127: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
+	62,  // 128: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
+	64,  // 129: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
+	113, // [113:130] is the sub-list for method output_type
+	96,  // [96:113] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_cluster_service_proto_init() }
@@ -5330,19 +5473,19 @@ func file_holdfast_v1_cluster_service_proto_init() {
 	file_holdfast_v1_cluster_service_proto_msgTypes[6].OneofWrappers = []any{}
 	file_holdfast_v1_cluster_service_proto_msgTypes[8].OneofWrappers = []any{}
 	file_holdfast_v1_cluster_service_proto_msgTypes[14].OneofWrappers = []any{}
-	file_holdfast_v1_cluster_service_proto_msgTypes[39].OneofWrappers = []any{
+	file_holdfast_v1_cluster_service_proto_msgTypes[41].OneofWrappers = []any{
 		(*ExportStateResponse_Header)(nil),
 		(*ExportStateResponse_Chunk)(nil),
 	}
-	file_holdfast_v1_cluster_service_proto_msgTypes[40].OneofWrappers = []any{}
-	file_holdfast_v1_cluster_service_proto_msgTypes[47].OneofWrappers = []any{}
+	file_holdfast_v1_cluster_service_proto_msgTypes[42].OneofWrappers = []any{}
+	file_holdfast_v1_cluster_service_proto_msgTypes[49].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_cluster_service_proto_rawDesc), len(file_holdfast_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   58,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,7 @@ const (
 	ClusterService_TransferLeadership_FullMethodName = "/holdfast.v1.ClusterService/TransferLeadership"
 	ClusterService_Drain_FullMethodName              = "/holdfast.v1.ClusterService/Drain"
 	ClusterService_FinalizeUpgrade_FullMethodName    = "/holdfast.v1.ClusterService/FinalizeUpgrade"
+	ClusterService_ConfirmTime_FullMethodName        = "/holdfast.v1.ClusterService/ConfirmTime"
 	ClusterService_TriggerSnapshot_FullMethodName    = "/holdfast.v1.ClusterService/TriggerSnapshot"
 	ClusterService_ExportState_FullMethodName        = "/holdfast.v1.ClusterService/ExportState"
 	ClusterService_ReleaseState_FullMethodName       = "/holdfast.v1.ClusterService/ReleaseState"
@@ -106,6 +107,12 @@ type ClusterServiceClient interface {
 	// Repeating the call has no further effect. Errors: UPGRADE_UNFINISHED if a member does not run
 	// the new release or does not respond.
 	FinalizeUpgrade(ctx context.Context, in *FinalizeUpgradeRequest, opts ...grpc.CallOption) (*FinalizeUpgradeResponse, error)
+	// Says that the nodes' clocks are right, which ends the alarm CLOCK_LEAPT. If they are ahead of
+	// the cluster's time, it follows them, and all that was held back takes effect. That cannot be
+	// undone. If they are behind, the cluster's time is set back. Repeating the call has no further
+	// effect. Errors: INVALID_FIELD if `time` differs from the leader's clock by more than a minute,
+	// UPGRADE_UNFINISHED if the time must be set back.
+	ConfirmTime(ctx context.Context, in *ConfirmTimeRequest, opts ...grpc.CallOption) (*ConfirmTimeResponse, error)
 	// Makes this node flush its state, as it does periodically by itself. Responds once everything
 	// that was applied before the call is flushed. Soon afterwards the node purges the part of the
 	// log that the flushed state covers and that no member needs.
@@ -233,6 +240,16 @@ func (c *clusterServiceClient) FinalizeUpgrade(ctx context.Context, in *Finalize
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FinalizeUpgradeResponse)
 	err := c.cc.Invoke(ctx, ClusterService_FinalizeUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterServiceClient) ConfirmTime(ctx context.Context, in *ConfirmTimeRequest, opts ...grpc.CallOption) (*ConfirmTimeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfirmTimeResponse)
+	err := c.cc.Invoke(ctx, ClusterService_ConfirmTime_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -375,6 +392,12 @@ type ClusterServiceServer interface {
 	// Repeating the call has no further effect. Errors: UPGRADE_UNFINISHED if a member does not run
 	// the new release or does not respond.
 	FinalizeUpgrade(context.Context, *FinalizeUpgradeRequest) (*FinalizeUpgradeResponse, error)
+	// Says that the nodes' clocks are right, which ends the alarm CLOCK_LEAPT. If they are ahead of
+	// the cluster's time, it follows them, and all that was held back takes effect. That cannot be
+	// undone. If they are behind, the cluster's time is set back. Repeating the call has no further
+	// effect. Errors: INVALID_FIELD if `time` differs from the leader's clock by more than a minute,
+	// UPGRADE_UNFINISHED if the time must be set back.
+	ConfirmTime(context.Context, *ConfirmTimeRequest) (*ConfirmTimeResponse, error)
 	// Makes this node flush its state, as it does periodically by itself. Responds once everything
 	// that was applied before the call is flushed. Soon afterwards the node purges the part of the
 	// log that the flushed state covers and that no member needs.
@@ -437,6 +460,9 @@ func (UnimplementedClusterServiceServer) Drain(context.Context, *DrainRequest) (
 }
 func (UnimplementedClusterServiceServer) FinalizeUpgrade(context.Context, *FinalizeUpgradeRequest) (*FinalizeUpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinalizeUpgrade not implemented")
+}
+func (UnimplementedClusterServiceServer) ConfirmTime(context.Context, *ConfirmTimeRequest) (*ConfirmTimeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmTime not implemented")
 }
 func (UnimplementedClusterServiceServer) TriggerSnapshot(context.Context, *TriggerSnapshotRequest) (*TriggerSnapshotResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TriggerSnapshot not implemented")
@@ -657,6 +683,24 @@ func _ClusterService_FinalizeUpgrade_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_ConfirmTime_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmTimeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).ConfirmTime(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_ConfirmTime_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).ConfirmTime(ctx, req.(*ConfirmTimeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ClusterService_TriggerSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TriggerSnapshotRequest)
 	if err := dec(in); err != nil {
@@ -804,6 +848,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FinalizeUpgrade",
 			Handler:    _ClusterService_FinalizeUpgrade_Handler,
+		},
+		{
+			MethodName: "ConfirmTime",
+			Handler:    _ClusterService_ConfirmTime_Handler,
 		},
 		{
 			MethodName: "TriggerSnapshot",

@@ -54,6 +54,7 @@ const (
 	// is slow. Otherwise the request may have taken effect before: read the data, and decide again.
 	// metadata, in milliseconds since the Unix epoch: `oldest_birth_ms`, the creation time of the
 	// oldest id that is accepted; `birth_ms`, that of this id; `now_ms`, the node's clock.
+	// `cluster_ahead_ms` is set if the cluster's own time is the cause.
 	Reason_REASON_REQUEST_ID_EXPIRED Reason = 3
 	// INVALID_ARGUMENT: the creation time in the request id is too far in the future; check the
 	// clock. metadata `latest_birth_ms`, `birth_ms` and `now_ms`, as above.
@@ -102,8 +103,8 @@ const (
 	Reason_REASON_CLOCK_SKEW Reason = 20
 	// RESOURCE_EXHAUSTED: too many requests are waiting. Back off.
 	Reason_REASON_OVERLOADED Reason = 21
-	// RESOURCE_EXHAUSTED: the disk is nearly full. Creates and imports are rejected; deletes and
-	// reads still work. The node accepts them again once there is enough free space.
+	// RESOURCE_EXHAUSTED: the disk is nearly full. New accounts and new items are rejected; deletes
+	// and reads still work. The node accepts them again once there is enough free space.
 	Reason_REASON_DISK_FULL Reason = 22
 	// DEADLINE_EXCEEDED: the deadline passed. For a mutation, the outcome says whether it may have
 	// taken effect.
