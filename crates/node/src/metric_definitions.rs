@@ -93,7 +93,8 @@ holdfast_metrics::table! {
     /// How long this node has been sending its state to a backup that is not complete yet; 0: there
     /// is none
     gauge BACKUP_RUNNING_SECONDS: Seconds = "holdfast_backup_running_seconds";
-    /// 1 while this node's disk is nearly full. As the leader, it then refuses new accounts and items
+    /// 1 while this node's disk is nearly full. As the leader, it then refuses new accounts and
+    /// items
     gauge DISK_NEARLY_FULL = "holdfast_disk_nearly_full";
     /// Time until the first certificate of a file expires, by setting (cert, ca); negative once it
     /// has expired

@@ -76,8 +76,8 @@ pub fn draw_phases(seed: u64) -> Configuration {
 }
 
 /// See [`Configuration::upgrade_final_after_s`]. In a third of the runs, an earlier release created
-/// the cluster. In half of these, the upgrade becomes final during the run, unless nodes restart too
-/// often.
+/// the cluster. In half of these, the upgrade becomes final during the run, unless nodes restart
+/// too often.
 fn upgrade(choices: &mut SplitMix64) -> Option<u64> {
     let soon = 6 + choices.below(20);
     [None, None, None, None, Some(0), Some(soon)][choices.below(6) as usize]

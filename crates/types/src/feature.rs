@@ -91,7 +91,8 @@ features! {
     }
     // Release 0.4.0.
     4 => {
-        /// Requests for deletion, legal holds, decisions of restores and purged realms in the ledger.
+        /// Requests for deletion, legal holds, decisions of restores and purged realms in the
+        /// ledger.
         RequestsInLedger,
         /// The time since which an account is idle, and retention with a daily limit.
         IdleTime,

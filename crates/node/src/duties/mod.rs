@@ -1,10 +1,10 @@
 //! What a node does by itself. `start::background` says how often, and the `runner` runs it.
 //!
-//! The leader creates the default realm (`founding`), moves the `log_clock`, makes changes that are `due`, deletes old
-//! records (`expiry`, `retention`), removes and moves items (`tidying`), builds search indexes
-//! (`indexing`), purges `realms`, and completes `upgrades`. These duties change data only through
-//! the log, and only in the term in which this node leads. So a deposed node that still believes
-//! that it leads does no harm.
+//! The leader creates the default realm (`founding`), moves the `log_clock`, makes changes that are
+//! `due`, deletes old records (`expiry`, `retention`), removes and moves items (`tidying`), builds
+//! search indexes (`indexing`), purges `realms`, and completes `upgrades`. These duties change data
+//! only through the log, and only in the term in which this node leads. So a deposed node that
+//! still believes that it leads does no harm.
 //!
 //! Every node looks for damaged rows (`scrubbing`), reads its `certificates` again, and takes part
 //! in `backups`. The duties in `privacy` finish erasures and keep secrets sealed.

@@ -1,7 +1,7 @@
 //! The chapter in which the clocks of all nodes are wrong together.
 //!
-//! The judge *true time* goes by the simulator's clock: nothing is destroyed early, nothing outlives
-//! its `ttl`, and a retry has one effect. Clients have the true time, too.
+//! The judge *true time* goes by the simulator's clock: nothing is destroyed early, nothing
+//! outlives its `ttl`, and a retry has one effect. Clients have the true time, too.
 
 use std::time::Duration;
 
