@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use holdfast_tests::api::{self, http_get};
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
-use holdfast_tests::pause;
+use holdfast_tests::{cli, pause};
 use serde_json::Value;
 use tonic::Code;
 
@@ -248,6 +248,9 @@ async fn a_store_of_a_release_opens_and_its_commands_still_work() {
         }
         let story = release.join("story.txt");
         story::run(&mut cluster, &story, TODAYS_RUN, Value::Null).await;
+        // No node has run since the store was made, so its purges wait for an operator.
+        let confirm = ["cluster", "confirm-time", "--output", "json"];
+        cli::run(&cluster, &confirm).await.json();
         wait_until_purged(&cluster, "gone2").await;
         finalize(&cluster, "ada1").await;
         if archive.exists() {

@@ -100,6 +100,10 @@ async fn restart_all(cluster: &mut Cluster, load: &Load, program: &Program, opti
     assert_eq!(restarted, cluster.founders(), "each node once");
 }
 
+/// No request needs this level while the clocks are right. `crates/node/tests/clocks.rs` uses it
+/// before and after an upgrade is final.
+const CLOCK_LEVEL: u32 = 5;
+
 /// Makes a change that needs this feature level. An error has the reason of the refusal.
 async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), String> {
     let value = match level {
@@ -158,7 +162,7 @@ async fn missing_levels(cluster: &Cluster) -> Vec<u32> {
 async fn assert_can_be_undone(cluster: &Cluster, account: &str) {
     let levels = missing_levels(cluster).await;
     assert!(!levels.is_empty(), "the upgrade is already final");
-    for level in levels {
+    for level in levels.into_iter().filter(|level| *level != CLOCK_LEVEL) {
         let refused = use_level(cluster, level, account).await.unwrap_err();
         assert!(refused.contains("UPGRADE_UNFINISHED"), "{refused}");
     }
@@ -178,7 +182,7 @@ pub(crate) async fn finalize(cluster: &Cluster, account: &str) {
     assert_can_be_undone(cluster, account).await;
     let last = cli::run(cluster, &["cluster", "upgrade", "--finalize", "--output", "json"]).await;
     assert_eq!(last.json()["feature_level"], done["pending_feature_level"]);
-    for level in levels {
+    for level in levels.into_iter().filter(|level| *level != CLOCK_LEVEL) {
         use_level(cluster, level, account).await.unwrap();
     }
 }
