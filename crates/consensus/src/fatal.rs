@@ -67,12 +67,8 @@ impl FatalSink {
         }
     }
 
-    /// Runs `work` unless this node has failed. This is checked each time the work is polled.
-    ///
-    /// This avoids a panic in openraft. After openraft has stopped, the first call prepares the
-    /// error for all later calls. If the first call is dropped before the error is ready, the next
-    /// call panics (`raft_inner.rs`, `get_core_stop_error`). A failure is reported to this sink
-    /// before openraft stops, so no call inside this function begins to prepare that error.
+    /// Runs `work` unless this node has failed. This is checked each time the work is polled, so a
+    /// failed node hands nothing more to Raft, and takes no answer from it.
     pub(crate) async fn unless_failed<F: Future>(&self, work: F) -> Option<F::Output> {
         let mut work = pin!(work);
         poll_fn(|context| {

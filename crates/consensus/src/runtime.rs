@@ -231,6 +231,14 @@ impl Instant for Moment {
     fn now() -> Self {
         Moment(tokio::time::Instant::now())
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Moment)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Moment)
+    }
 }
 
 impl AsyncRuntime for Runtime {
@@ -360,6 +368,10 @@ impl Mpsc for Channels {
     fn channel<T: OptionalSend>(buffer: usize) -> (Sender<T>, Receiver<T>) {
         let (sender, receiver) = tokio_sync::mpsc::channel(buffer);
         (Sender(sender), Receiver(receiver))
+    }
+
+    fn buffer_size_range() -> std::ops::RangeInclusive<usize> {
+        1..=tokio_sync::Semaphore::MAX_PERMITS
     }
 }
 

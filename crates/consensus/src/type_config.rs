@@ -6,7 +6,6 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::errors::RPCError;
-use openraft::raft::StreamAppendResult;
 use openraft::vote::leader_id_std;
 
 use crate::config::PeerAddresses;
@@ -21,7 +20,7 @@ openraft::declare_raft_types!(
         Node = PeerAddresses,
         Term = u64,
         LeaderId = leader_id_std::LeaderId<u64, u64>,
-        Payload = EntryPayload<EncodedCommand, u64, PeerAddresses>,
+        Payload = EntryPayload<EncodedCommand, Membership>,
         Entry = LogEntry,
         AsyncRuntime = Runtime,
 );
@@ -29,12 +28,15 @@ openraft::declare_raft_types!(
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type LeaderTerm = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
-pub(crate) type Payload = EntryPayload<EncodedCommand, u64, PeerAddresses>;
+pub(crate) type Payload = EntryPayload<EncodedCommand, Membership>;
 pub(crate) type Membership = openraft::Membership<u64, PeerAddresses>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-/// The answer to one request of a replication stream.
-pub(crate) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(crate) type Snapshot<Data> = openraft::type_config::alias::SnapshotOf<TypeConfig, Data>;
+/// A member's answer to a request with entries, or to a heartbeat.
+pub(crate) type AppendAnswer = openraft::raft::AppendResult<TypeConfig>;
+/// The same, or why there is none.
+pub(crate) type AppendResult = Result<AppendAnswer, RPCError<TypeConfig>>;
 
 /// The log id of `index` in `term`.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
@@ -79,6 +81,22 @@ pub(crate) struct LogEntry {
     pub(crate) payload: Payload,
     /// The stored form of exactly this log id and payload, if it is known.
     pub(crate) encoded: Option<Bytes>,
+    /// Whether the command is left out: see [`LogEntry::into_stub`].
+    pub(crate) is_stub: bool,
+}
+
+impl LogEntry {
+    /// The entry without its command. openraft keeps all entries in memory that wait to be applied,
+    /// however large they are. So it gets stubs, and the state machine reads the commands itself.
+    pub(crate) fn into_stub(self) -> Self {
+        match self.payload {
+            Payload::Normal(_) => LogEntry {
+                is_stub: true,
+                ..LogEntry::new(self.log_id, Payload::Normal(EncodedCommand(Bytes::new())))
+            },
+            payload => LogEntry::new(self.log_id, payload),
+        }
+    }
 }
 
 /// The same as its `Display`, which leaves out the command.
@@ -103,16 +121,12 @@ impl RaftEntry for LogEntry {
             log_id,
             payload,
             encoded: None,
+            is_stub: false,
         }
     }
 
     fn log_id_parts(&self) -> (&LeaderTerm, u64) {
         (&self.log_id.leader_id, self.log_id.index)
-    }
-
-    fn set_log_id(&mut self, new: LogId) {
-        self.log_id = new;
-        self.encoded = None;
     }
 
     fn get_membership(&self) -> Option<Membership> {

@@ -113,14 +113,6 @@ pub const PLANTED: &[Planted] = &[
         within: 400,
     },
     Planted {
-        name: "leader-restored-before-reapplied",
-        what: "a restarted leader continues without an election, and serves reads before it has reapplied its log",
-        caught_by: "linearizability, durability (reads miss acknowledged writes), replicas",
-        needs: "a power cut of the leader or of all nodes, a restart before an election timeout, and immediate reads",
-        scenario: None,
-        within: 400,
-    },
-    Planted {
         name: "request-record-forgotten-after-leader-change",
         what: "a new leader's first entry deletes the request records",
         caught_by: "exactly once, linearizability",

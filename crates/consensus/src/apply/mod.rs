@@ -39,7 +39,7 @@ use holdfast_storage::engine::{Batch, Engine, EngineError, View};
 use holdfast_storage::overlay::{InOrder, Staged};
 use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 
 use crate::apply::applied::{Applied, Stored};
 use crate::apply::recent_digests::RecentDigests;
@@ -53,7 +53,7 @@ use crate::snapshot::staging::Stager;
 use crate::snapshot::{SnapshotBuilder, SnapshotData, Walk, install};
 use crate::trace;
 use crate::type_config::{
-    ApplyReply, LogEntry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig,
+    ApplyReply, LogEntry, LogId, Membership, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
 /// Maximum number of entries and bytes in one batch.
@@ -439,8 +439,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let result = async {
             let mut waiting = Vec::new();
             let mut bytes = 0;
+            let mut ahead = std::collections::VecDeque::new();
             while let Some(item) = entries.next().await {
-                let (entry, responder) = item?;
+                let (mut entry, responder) = item?;
+                if entry.is_stub {
+                    entry = self.log.entry_of(entry.log_id, &mut ahead)?;
+                }
                 bytes += entry.encoded.as_ref().map_or(0, bytes::Bytes::len);
                 waiting.push((entry, responder));
                 if waiting.len() >= BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX {
@@ -505,12 +509,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<
-        Option<Snapshot<crate::type_config::LeaderTerm, u64, crate::config::PeerAddresses, SnapshotData>>,
-        io::Error,
-    > {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotData>>, io::Error> {
         // This returns the present state. No older snapshot is kept, because opening a view costs
         // little compared with sending it.
         if self.stored.last.is_none() {
@@ -532,7 +531,7 @@ mod tests {
     use holdfast_machine::{Sequenced, add_row, envelope};
     use holdfast_storage::faulty::FaultyDisk;
     use openraft::entry::RaftEntry;
-    use openraft::storage::{IOFlushed, RaftLogStorage};
+    use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 
     use super::*;
     use crate::log::writer::LogWriter;
@@ -579,6 +578,32 @@ mod tests {
         fatal.report("something else failed");
         let refused = machine.apply(futures::stream::iter([Ok((entry, None))])).await;
         assert!(refused.is_err());
+        assert_eq!(applied.next_index(), 0);
+    }
+
+    #[tokio::test]
+    async fn entries_wait_for_their_turn_without_their_commands() {
+        let (mut log, mut machine, applied, _) = machine();
+        let command = |index| {
+            let command = EncodedCommand(vec![index as u8; 400_000].into());
+            LogEntry::new(log_id(1, index), Payload::Normal(command))
+        };
+        log.append((0..9).map(command), IOFlushed::noop()).await.unwrap();
+        log.wait_written(8).await.unwrap();
+        let stubs: Vec<_> = log.entries_stream(0..9).await.map(Result::unwrap).collect().await;
+        assert_eq!(stubs.len(), 9);
+        let mut ahead = Default::default();
+        for stub in &stubs {
+            assert!(stub.encoded.is_none());
+            assert_eq!(stub.payload, Payload::Normal(EncodedCommand(Default::default())));
+            let whole = log.entry_of(stub.log_id, &mut ahead).unwrap();
+            assert_eq!(whole.payload, command(stub.log_id.index).payload);
+            assert!(ahead.len() < 3, "a megabyte at a time");
+        }
+
+        let other = LogEntry::new(log_id(2, 0), command(0).payload).into_stub();
+        let refused = machine.apply(futures::stream::iter([Ok((other, None))])).await;
+        assert!(refused.unwrap_err().to_string().contains("the log lacks"));
         assert_eq!(applied.next_index(), 0);
     }
 

@@ -63,7 +63,7 @@ pub(crate) async fn watch_leadership(
 ) {
     let mut receiver = raft.metrics();
     // Most metrics change several times with each log entry. These change only with the leader, the
-    // vote and the members, so they do not wake this task in between.
+    // vote and the members, and on a follower with each message of the leader.
     let mut server = raft.server_metrics();
     // If the term is the one from before the start, its leader may have been elected long ago.
     let remembered = receiver.borrow_and_update().current_term;
@@ -186,7 +186,7 @@ pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
 pub(crate) async fn stop_when_fatal(raft: Raft, fatal: FatalSink) {
     fatal.wait().await;
     reached!("raft.stopped-by-failure");
-    if let Err(error) = raft.shutdown().await {
+    if let Err(error) = raft.try_shutdown().await {
         tracing::warn!(%error, "Raft did not stop cleanly");
     }
 }

@@ -120,11 +120,10 @@ impl Group {
         fatal: FatalSink,
     ) -> Result<Group, StartError> {
         let config = Arc::new(config);
-        let trusting = planted!("leader-restored-before-reapplied");
         let stored = Stored::open(&config, &engine, &writer, &fatal).await?;
         let cleaning = Arc::new(Cleaning::open(engine, config.shard)?);
         let stands = !stored.applied.suspicion.is_raised() || planted!("suspect-stands-for-election");
-        let raft_config = start::raft_config(&config, trusting, stands)?;
+        let raft_config = start::raft_config(&config, stands)?;
         let (backoff_reset, members_back) = BackoffReset::new();
         let peers = Arc::new(Peers::new(
             config.clone(),
@@ -143,7 +142,7 @@ impl Group {
         ))
         .await?;
 
-        let (recovered_sender, recovered) = watch::channel(trusting);
+        let (recovered_sender, recovered) = watch::channel(false);
         let (stopping, stopping_receiver) = watch::channel(false);
         let parts = GroupParts {
             raft: raft.clone(),
@@ -688,7 +687,7 @@ impl Group {
     /// is guaranteed.
     pub async fn shutdown(&self) {
         self.inner.stopping.send_replace(true);
-        if let Err(error) = self.inner.raft.shutdown().await {
+        if let Err(error) = self.inner.raft.try_shutdown().await {
             tracing::warn!(%error, "Raft did not stop cleanly");
         }
         let tasks = std::mem::take(&mut *self.inner.tasks.lock());

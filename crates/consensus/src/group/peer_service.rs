@@ -16,7 +16,6 @@ use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
 use holdfast_wire::internal::peer_service_server;
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, VoteRequest};
-use openraft::storage::Snapshot;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -41,7 +40,7 @@ use crate::runtime::{stopped, timeout};
 use crate::snapshot::SnapshotData;
 use crate::snapshot::incoming::{SILENCE_MAX, next_part};
 use crate::trace;
-use crate::type_config::{SnapshotMeta, StoredMembership, TypeConfig};
+use crate::type_config::{Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// The service on the peer port.
 #[derive(Clone)]
@@ -285,7 +284,7 @@ impl PeerService {
             Some((id, held)) if last < Some(held) => {
                 Err(Status::failed_precondition(put_back(id, last, held)))
             }
-            _ => convert::vote_request_from_wire(request),
+            _ => convert::vote_request_from_wire(request, self.inner.log.vote()),
         }
     }
 
@@ -450,12 +449,8 @@ impl peer_service_server::PeerService for PeerService {
         self.check(request.header.take(), "append")?;
         self.inner.pulse.beat();
         let request = convert::append_from_wire(request)?;
-        let prev = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let reply = self.ask(self.inner.raft.append_entries(request)).await?;
-        self.answer(convert::append_reply_to_wire(
-            reply.into_stream_result(prev, last),
-        ))
+        self.answer(convert::append_reply_to_wire(reply))
     }
 
     type ConfirmLeaderStream = BoxStream<'static, Result<wire::ConfirmLeaderReply, Status>>;

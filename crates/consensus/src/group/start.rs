@@ -120,7 +120,6 @@ pub(crate) async fn start_raft(
 /// openraft's settings. Those that safety depends on are not configurable.
 pub(crate) fn raft_config(
     config: &ConsensusConfig,
-    restore_leader: bool,
     stands_for_election: bool,
 ) -> Result<Arc<openraft::Config>, StartError> {
     let lease = config.election_timeout_ms_max;
@@ -142,13 +141,12 @@ pub(crate) fn raft_config(
         // A leader without a quorum stops its heartbeats for a while. Otherwise the members that
         // still receive them could not elect another leader.
         quorum_loss_probe_interval: Some(lease * 3),
-        // A restarted leader must be elected again, because it may not have reapplied everything it
-        // acknowledged.
-        enable_leader_restore: Some(restore_leader),
+        // A restarted leader would stand at once, without asking whether it has a successor.
+        enable_leader_restore: Some(false),
         // A follower whose log has lost its end has forgotten entries that it acknowledged. The
         // leader must not hide that by sending them again.
         allow_log_reversion: Some(false),
-        backoff: "50ms 100ms 200ms ...1s".into(),
+        backoff: Some("50ms 100ms 200ms ...1s".into()),
         ..openraft::Config::default()
     };
     settings

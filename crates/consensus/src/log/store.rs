@@ -16,7 +16,6 @@ use futures::Stream;
 use holdfast_markers::{crash_point, planted, reached};
 use holdfast_storage::engine::{Direction, Engine, Op};
 use holdfast_types::{Family, ShardId};
-use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, storage::LeaderBoundedStreamError};
 use parking_lot::{Mutex, MutexGuard};
@@ -26,6 +25,7 @@ use crate::disk::entry::{self, EntryError};
 use crate::disk::{codec, keys};
 use crate::log::change_count::ChangeCount;
 use crate::log::writer::{Done, LogWriter};
+use crate::runtime::others_first;
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
 
 /// One read for replication or apply stops after this many bytes.
@@ -235,10 +235,25 @@ impl LogStore {
         self.lock().archived
     }
 
-    /// Whether the request has no entries because the ones it should contain have been purged.
-    pub(crate) fn has_purged_beyond(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
-        request.entries.is_empty() && next < self.lock().first
+    /// The whole entry of a stub. `ahead` keeps the entries that were read with it, so it must not
+    /// be used for entries that are committed later.
+    pub(crate) fn entry_of(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
+        while ahead
+            .pop_front_if(|next| next.log_id.index < stub.index)
+            .is_some()
+        {}
+        if ahead.is_empty() {
+            *ahead = self
+                .read(stub.index, stub.index + APPLY_ENTRIES_MAX, REQUEST_BYTES_MAX)?
+                .into();
+        }
+        let entry = ahead.pop_front().filter(|entry| entry.log_id == stub);
+        entry.ok_or_else(|| io::Error::other(format!("the log lacks the committed entry {stub}")))
+    }
+
+    /// The newest vote, even if it is not stored yet.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.lock().vote
     }
 
     fn lock(&self) -> MutexGuard<'_, Log> {
@@ -398,6 +413,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(Vec::new())
     }
 
+    /// openraft reads with this what it applies. Commands come as [stubs](LogEntry::into_stub).
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -407,11 +423,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
     {
         let (start, end) = bounds(&range);
         let store = self.clone();
-        let state = (store, start, std::collections::VecDeque::new());
+        let state = (store, start, VecDeque::new());
         futures::stream::try_unfold(state, move |(store, next, mut ready)| async move {
             if ready.is_empty() && next < end {
+                if next > start {
+                    // openraft reads a long range in one go, and heartbeats need this thread.
+                    others_first().await;
+                }
                 let read = store.read(next, end.min(next + APPLY_ENTRIES_MAX), REQUEST_BYTES_MAX)?;
-                ready.extend(read);
+                ready.extend(read.into_iter().map(LogEntry::into_stub));
             }
             Ok(ready.pop_front().map(|entry: LogEntry| {
                 let next = entry.log_id.index + 1;

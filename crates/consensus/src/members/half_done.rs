@@ -185,11 +185,13 @@ async fn propose(raft: &Raft, goal: &Goal, joint: &Option<LogId>) -> Result<Stri
             .await;
         match changed {
             Ok(response) => return Ok(show_id(Some(&response.log_id))),
-            // openraft accepts the change only once it has seen a quorum and the joint membership
-            // is committed.
+            // openraft accepts the change only once it has seen a quorum, and the joint membership
+            // and an entry of its own term are committed.
             Err(RaftError::APIError(
                 ClientWriteError::ForwardToLeader(_)
-                | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)),
+                | ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+                ),
             )) => tokio::time::sleep(ASK_AGAIN).await,
             Err(error) => {
                 return Err(MembershipError::Unknown {

@@ -10,6 +10,7 @@
 //! a change, an operator ends it ([`half_done`](crate::members::half_done)).
 
 pub(crate) mod half_done;
+mod joint;
 pub(crate) mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use holdfast_markers::{crash_point, reached};
 use holdfast_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
-use openraft::{ChangeMembers, Precondition, RaftMetrics};
+use openraft::{ChangeMembers, RaftMetrics};
 use tokio::time::Instant;
 
 use crate::apply::Raft;
@@ -412,16 +413,17 @@ impl Change {
         let before = *self.metrics.membership_config.log_id();
         // The checks so far are about this membership. If another change has come first, this one
         // must not begin.
-        let precondition = Precondition::LastMembershipLogId {
-            last_membership_log_id: before,
-        };
+        let checked = self.metrics.membership_config.clone();
+        timeout_at(self.deadline, own_entry_committed(&self.raft))
+            .await
+            .map_err(|_| MembershipError::NotLeader { leader: None })?;
         let (raft, peers) = (self.raft.clone(), self.peers.clone());
         let task = tokio::spawn(async move {
             tokio::select! {
                 biased;
                 // An operator's request ends the change in another way.
                 () = peers.stand_ins.wait_for_start() => None,
-                changed = raft.change_membership_if(members, retain, [precondition]) => {
+                changed = Box::pin(joint::change(&raft, &checked, members, retain)) => {
                     crash_point!("membership.change-ended").await;
                     Some(changed)
                 }
@@ -459,7 +461,7 @@ impl Change {
                 })
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
             )) => {
                 reached!("membership.busy");
                 Err(MembershipError::Busy)
@@ -468,6 +470,21 @@ impl Change {
                 Err(MembershipError::Refused(error.to_string()))
             }
             error => Err(unknown(error.to_string())),
+        }
+    }
+}
+
+/// Waits until this node has committed an entry of its term, or no longer leads. openraft refuses
+/// changes before that.
+async fn own_entry_committed(raft: &Raft) {
+    let is_early = |metrics: &RaftMetrics<TypeConfig>| {
+        let committed_in = metrics.cluster_committed.map(|id| id.leader_id.term);
+        metrics.current_leader == Some(metrics.id) && committed_in < Some(metrics.current_term)
+    };
+    let mut receiver = raft.metrics();
+    while is_early(&receiver.borrow_and_update()) {
+        if receiver.changed().await.is_err() {
+            return;
         }
     }
 }
@@ -497,8 +514,7 @@ fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Resu
     }
     let membership = &metrics.membership_config;
     // A leader that has removed itself continues for a moment, so that the others learn of the
-    // removal. It must not make another change, because it is no longer a member. Debug builds of
-    // openraft assert against that.
+    // removal. It must not make another change, because it is no longer a member.
     if membership.get_node(&metrics.id).is_none() {
         reached!("membership.leader-is-no-member");
         return Err(MembershipError::NotLeader { leader: None });

@@ -97,8 +97,7 @@ pub(crate) async fn hold(
     // Everything after this index was written after the call.
     let before = receiver.borrow_and_update().last_log_index;
     let (writer, failed) = (raft.clone(), fatal.clone());
-    // This is a separate task, because the write may wait for a quorum that never returns, and a
-    // call to openraft should not be dropped.
+    // This is a separate task, because the write may wait for a quorum that never returns.
     tokio::spawn(async move { drop(failed.unless_failed(writer.write_blank()).await) });
     loop {
         {

@@ -1,14 +1,12 @@
 //! Conversions between openraft's types and the peer protocol.
 
 use holdfast_wire::internal as wire;
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
 use tonic::Status;
 
 use crate::disk::entry;
 use crate::network::compression::Compressible;
-use crate::type_config::{LogEntry, LogId, TypeConfig, Vote, log_id};
+use crate::type_config::{AppendAnswer, LogEntry, LogId, TypeConfig, Vote, log_id};
 
 pub(crate) fn log_id_to_wire(id: &LogId) -> wire::LogId {
     wire::LogId {
@@ -66,26 +64,28 @@ pub(crate) fn append_from_wire(
     })
 }
 
-pub(crate) fn append_reply_to_wire(result: StreamAppendResult<TypeConfig>) -> wire::AppendReply {
+pub(crate) fn append_reply_to_wire(result: AppendAnswer) -> wire::AppendReply {
     use wire::append_reply::Result as Kind;
     let result = match result {
         Ok(matched) => Kind::Matched(wire::Matched {
             log_id: matched.as_ref().map(log_id_to_wire),
         }),
-        Err(StreamAppendError::Conflict(id)) => Kind::Conflict(log_id_to_wire(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Kind::HigherVote(vote_to_wire(&vote)),
+        // The protocol has no hints, so the leader searches for the end of the common log.
+        Err(AppendError::Conflict { log_id: id, hint: _ }) => Kind::Conflict(log_id_to_wire(&id)),
+        Err(AppendError::HigherVote(vote)) => Kind::HigherVote(vote_to_wire(&vote)),
     };
     wire::AppendReply { result: Some(result) }
 }
 
-pub(crate) fn append_reply_from_wire(
-    reply: wire::AppendReply,
-) -> Result<StreamAppendResult<TypeConfig>, Status> {
+pub(crate) fn append_reply_from_wire(reply: wire::AppendReply) -> Result<AppendAnswer, Status> {
     use wire::append_reply::Result as Kind;
     match reply.result {
         Some(Kind::Matched(matched)) => Ok(Ok(matched.log_id.map(log_id_from_wire))),
-        Some(Kind::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_wire(id)))),
-        Some(Kind::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(vote_from_wire(Some(vote))?))),
+        Some(Kind::Conflict(id)) => Ok(Err(AppendError::Conflict {
+            log_id: log_id_from_wire(id),
+            hint: None,
+        })),
+        Some(Kind::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_wire(Some(vote))?))),
         None => Err(Status::internal(
             "a peer sent an append reply that this release does not know",
         )),
@@ -100,17 +100,24 @@ pub(crate) fn vote_request_to_wire(
         header: Some(header),
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
         leader_is_gone: false,
     }
 }
 
-pub(crate) fn vote_request_from_wire(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
-    let mut out = VoteRequest::new(
+/// `own` is the receiver's vote. A request does not name the leader that has handed over, but that
+/// is the leader of the term before the candidate's.
+pub(crate) fn vote_request_from_wire(
+    request: wire::VoteRequest,
+    own: Option<Vote>,
+) -> Result<VoteRequest<TypeConfig>, Status> {
+    let mut out = VoteRequest::<TypeConfig>::new(
         vote_from_wire(request.vote)?,
         request.last_log_id.map(log_id_from_wire),
     );
-    out.leadership_transfer = request.leadership_transfer;
+    let before = out.vote.leader_id.term.checked_sub(1);
+    out.leadership_transfer_from =
+        own.filter(|own| request.leadership_transfer && own.committed && Some(own.leader_id.term) == before);
     Ok(out)
 }
 
@@ -128,4 +135,26 @@ pub(crate) fn vote_reply_from_wire(reply: wire::VoteReply) -> Result<VoteRespons
         reply.last_log_id.map(log_id_from_wire),
         reply.granted,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handover_ends_only_the_lease_of_the_term_before() {
+        let leader = Vote::new_committed(4, 1);
+        let arrives = |from, own| {
+            let mut request = VoteRequest::new(Vote::new(5, 2), None);
+            request.leadership_transfer_from = from;
+            let sent = vote_request_to_wire(&request, wire::PeerHeader::default());
+            vote_request_from_wire(sent, own)
+                .unwrap()
+                .leadership_transfer_from
+        };
+        assert_eq!(arrives(Some(leader), Some(leader)), Some(leader));
+        assert_eq!(arrives(None, Some(leader)), None);
+        assert_eq!(arrives(Some(leader), Some(Vote::new_committed(3, 1))), None);
+        assert_eq!(arrives(Some(leader), None), None);
+    }
 }

@@ -5,11 +5,11 @@
 //! a stream begins with a large request, requests without entries find out which part is needed.
 
 use holdfast_markers::{planted, reached, unlucky};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::{Network, RpcError};
 use crate::disk::entry;
-use crate::type_config::TypeConfig;
+use crate::type_config::{AppendAnswer, TypeConfig};
 
 /// A smaller request costs less than the round trips.
 const LARGE_BYTES: usize = 32 << 10;
@@ -20,7 +20,7 @@ impl Network {
     pub(super) async fn skip_held(
         &self,
         request: &mut AppendEntriesRequest<TypeConfig>,
-    ) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
+    ) -> Result<Option<AppendAnswer>, RpcError> {
         let bytes: usize = request.entries.iter().map(|one| entry::encode(one).len()).sum();
         let stands_in = self.peers.stand_ins.of(self.target).is_some();
         // Most simulated entries are tiny.
@@ -46,7 +46,7 @@ impl Network {
             };
             match self.append_within(question, self.stream_ttl()).await? {
                 Ok(_) if guess < all => low = guess + 1,
-                Err(StreamAppendError::Conflict(_)) if guess > 0 => high = guess,
+                Err(AppendError::Conflict { .. }) if guess > 0 => high = guess,
                 answer => {
                     reached!("network.answered-without-entries");
                     return Ok(Some(answer));

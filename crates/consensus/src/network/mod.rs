@@ -24,10 +24,7 @@ mod stand_in_replies;
 pub(crate) mod stand_ins;
 
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -36,13 +33,13 @@ use futures::{Stream, StreamExt};
 use holdfast_markers::reached;
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
+use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, storage::Snapshot};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
@@ -57,7 +54,7 @@ use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::trace;
-use crate::type_config::{AppendResult, LeaderTerm, LogId, TypeConfig, Vote};
+use crate::type_config::{AppendResult, LogId, Snapshot, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
 
@@ -72,9 +69,6 @@ pub(crate) struct NetworkFactory {
 pub(crate) struct Network {
     peers: Arc<Peers>,
     log: LogStore,
-    /// The term of this node's vote when this connection was created. On a leader this is the term
-    /// in which it leads, because Raft stores the vote before it replicates anything.
-    term: u64,
     target: NodeId,
     /// The member's addresses when this connection was created.
     addresses: PeerAddresses,
@@ -89,7 +83,6 @@ impl NetworkFactory {
         Network {
             peers: self.peers.clone(),
             log: self.log.clone(),
-            term: self.log.voted_term(),
             target,
             addresses: node.clone(),
             purpose,
@@ -121,8 +114,7 @@ impl Network {
         self.peers.header(self.target, self.addresses.directory, deadline)
     }
 
-    /// The member's present address. openraft keeps a connection when only the addresses of the
-    /// member change.
+    /// The member's present address. It may change while this connection is in use.
     fn address(&self) -> String {
         let present = self.peers.address_of(self.target);
         present.unwrap_or_else(|| self.addresses.peer.clone())
@@ -208,22 +200,7 @@ impl Network {
     }
 
     /// Sends one request outside the stream.
-    async fn append(
-        &self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        Ok(match self.append_within(rpc, self.call_ttl()).await? {
-            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
-    }
-
-    async fn append_within(
-        &self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        ttl: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    async fn append_within(&self, rpc: AppendEntriesRequest<TypeConfig>, ttl: Duration) -> AppendResult {
         let term = rpc.vote.leader_id.term;
         this_leader_committed(&self.peers, &rpc);
         let request = convert::append_to_wire(rpc, Some(self.header(ttl)));
@@ -269,26 +246,11 @@ impl Network {
         Err(self.timed_out(RPCTypes::AppendEntries, limit))
     }
 
-    async fn replicate<S>(&self, input: S) -> Result<BoxStream<'static, AppendResult>, RpcError>
+    async fn replicate<S>(&self, mut input: S) -> Result<BoxStream<'static, AppendResult>, RpcError>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let (open, hold) = Open::new();
-        let outdated = Arc::new(AtomicBool::new(false));
-        let mut input = Requests {
-            input,
-            log: self.log.clone(),
-            term: self.term,
-            open,
-            outdated: outdated.clone(),
-        };
-        // Wait for the first request before connecting. After a failure, openraft pauses by
-        // delaying this request. If this node connected first, it would try a peer that refuses
-        // connections again and again without a pause.
         let Some(mut first) = input.next().await else {
-            if outdated.load(Ordering::Relaxed) {
-                return Err(purged().into());
-            }
             return Ok(futures::stream::empty().boxed());
         };
         if let Some(answer) = Box::pin(self.skip_held(&mut first)).await? {
@@ -299,11 +261,7 @@ impl Network {
         let input = self.peers.commit_notices.delay(&first, input);
         let input = futures::stream::iter([first]).chain(input);
         if let Some(stand_in) = self.peers.stand_ins.of(self.target) {
-            let replies = stand_in_replies::replies(self.peers.clone(), stand_in, input);
-            let held = replies.inspect(move |_| {
-                let _open = &hold;
-            });
-            return Ok(held.boxed());
+            return Ok(stand_in_replies::replies(self.peers.clone(), stand_in, input).boxed());
         }
         let unanswered = Unanswered::new(self.stream_ttl(), self.slowness.clone());
         let unanswered = Arc::new(Mutex::new(unanswered));
@@ -322,12 +280,10 @@ impl Network {
         });
         let answers = self.open_stream(requests, &unanswered).await?;
         let replies = Replies {
-            _hold: hold,
             network: self.clone(),
             term,
             answers,
             unanswered,
-            outdated,
         };
         let replies = futures::stream::unfold(Some(replies), |replies| async move { replies?.next().await });
         Ok(replies.boxed())
@@ -341,13 +297,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> AppendResult {
         if self.peers.stand_ins.of(self.target).is_some() {
-            return Ok(AppendEntriesResponse::PartialSuccess(rpc.prev_log_id));
+            return Ok(Ok(rpc.prev_log_id));
         }
         match self.purpose {
             Purpose::Heartbeat => self.heartbeat(rpc).await,
-            _ => self.append(rpc).await,
+            _ => self.append_within(rpc, self.call_ttl()).await,
         }
     }
 
@@ -413,7 +369,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<LeaderTerm, u64, PeerAddresses, SnapshotData>,
+        snapshot: Snapshot<SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
@@ -467,74 +423,13 @@ fn this_leader_committed(peers: &Peers, request: &AppendEntriesRequest<TypeConfi
     }
 }
 
-fn purged() -> NetworkError<TypeConfig> {
-    NetworkError::from_string("the next entries to send have been purged")
-}
-
-/// openraft's requests for the replication stream. The stream ends early where openraft would make
-/// a mistake; see `poll_next`.
-struct Requests<S> {
-    input: S,
-    log: LogStore,
-    /// The term in which this node leads.
-    term: u64,
-    open: Open,
-    /// Set if the next entries to send have been purged.
-    outdated: Arc<AtomicBool>,
-}
-
-impl<S> Stream for Requests<S>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    type Item = AppendEntriesRequest<TypeConfig>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Requests {
-            input,
-            log,
-            term,
-            open,
-            outdated,
-        } = &mut *self;
-        open.unless_closed(|| {
-            // After a leader is deposed, openraft may poll its replication streams once more before
-            // closing them. The range of entries that openraft then reads can be reversed, because
-            // the newest entry may now be the next leader's. Debug builds of openraft assert
-            // against that, and the node would crash. So the stream ends as soon as a newer vote is
-            // stored. That happens before the next leader's entries are stored.
-            if log.voted_term() != *term {
-                reached!("network.former-leader-falls-silent");
-                return Poll::Ready(None);
-            }
-            let request = ready!(input.poll_next_unpin(context));
-            // After it has sent a snapshot, openraft may return to older entries that have been
-            // purged since. It would find none, and log that again and again. An error makes
-            // openraft find out anew what the member needs.
-            if request
-                .as_ref()
-                .is_some_and(|request| log.has_purged_beyond(request))
-            {
-                reached!("network.payload-purged");
-                outdated.store(true, Ordering::Relaxed);
-                return Poll::Ready(None);
-            }
-            Poll::Ready(request)
-        })
-    }
-}
-
 /// The member's answers to a replication stream.
 struct Replies {
-    /// Ends the stream of requests when this is dropped, because then no answers are read.
-    _hold: Hold,
     network: Network,
     /// The leader's term.
     term: u64,
     answers: Streaming<wire::AppendReply>,
     unanswered: Arc<Mutex<Unanswered>>,
-    /// Whether the requests ended because the next entries to send have been purged.
-    outdated: Arc<AtomicBool>,
 }
 
 impl Replies {
@@ -560,66 +455,8 @@ impl Replies {
                 reached!("network.replication-refused");
                 Some((Ok(refused), None))
             }
-            Ok(None) if self.outdated.load(Ordering::Relaxed) => Some((Err(purged().into()), None)),
             Ok(None) => None,
             Err(status) => Some((Err(self.network.error(&status)), None)),
         }
-    }
-}
-
-/// Whether the replies to a stream of requests are still being read.
-///
-/// The transport keeps polling a stream for requests even after the replies have ended. By then,
-/// openraft may have purged the next entries, because it believes that nothing is being sent to
-/// this follower. The next request would then lack these entries and leave a gap.
-#[derive(Clone)]
-struct Open(Arc<Mutex<bool>>);
-
-/// Keeps the stream open until it is dropped.
-struct Hold(Open);
-
-impl Open {
-    fn new() -> (Self, Hold) {
-        let open = Open(Arc::new(Mutex::new(true)));
-        (open.clone(), Hold(open))
-    }
-
-    /// Returns the next request, or the end if the stream is closed. The lock is held
-    /// until `next` returns, so the stream cannot close while `next` reads the log.
-    fn unless_closed<T>(&self, next: impl FnOnce() -> Poll<Option<T>>) -> Poll<Option<T>> {
-        let open = self.0.lock();
-        if *open {
-            return next();
-        }
-        reached!("network.replies-not-read");
-        Poll::Ready(None)
-    }
-}
-
-impl Drop for Hold {
-    fn drop(&mut self) {
-        *self.0.0.lock() = false;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stream_ends_when_its_replies_are_not_read() {
-        let (open, hold) = Open::new();
-        let mut asked = 0;
-        let mut ask = || {
-            open.unless_closed(|| {
-                asked += 1;
-                Poll::Ready(Some(asked))
-            })
-        };
-        assert_eq!(ask(), Poll::Ready(Some(1)));
-        assert_eq!(ask(), Poll::Ready(Some(2)));
-        drop(hold);
-        assert_eq!(ask(), Poll::Ready(None));
-        assert_eq!(asked, 2, "openraft is not asked any more");
     }
 }

@@ -16,14 +16,12 @@ use holdfast_wire::internal as wire;
 use holdfast_wire::internal::snapshot_chunk::Part;
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError};
 use openraft::raft::SnapshotResponse;
-use openraft::storage::Snapshot;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use super::Network;
 use crate::apply::suspicion;
-use crate::config::PeerAddresses;
 use crate::disk::codec;
 use crate::network::compression::Compressible;
 use crate::network::convert;
@@ -32,7 +30,7 @@ use crate::runtime::timeout;
 use crate::snapshot::SnapshotData;
 use crate::snapshot::outgoing::{Attempt, Outgoing};
 use crate::snapshot::stream::bytes_of;
-use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig, Vote};
+use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 /// How often the progress of a snapshot is checked.
 const LOOK: Duration = Duration::from_secs(1);
@@ -44,7 +42,7 @@ impl Network {
     pub(super) async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: Snapshot<LeaderTerm, u64, PeerAddresses, SnapshotData>,
+        snapshot: Snapshot<SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed>,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let SnapshotData::Outgoing(view) = snapshot.snapshot else {

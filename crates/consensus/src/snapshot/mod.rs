@@ -29,12 +29,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use holdfast_storage::engine::{Direction, Engine, EngineError, Row, View};
 use holdfast_types::{Family, ShardId};
-use openraft::storage::{RaftSnapshotBuilder, Snapshot};
+use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 use self_cell::self_cell;
 
 use crate::disk::keys;
-use crate::type_config::{LeaderTerm, SnapshotMeta, TypeConfig};
+use crate::type_config::{Snapshot, SnapshotMeta, TypeConfig};
 
 /// Number of bytes in a chunk.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
@@ -107,9 +107,7 @@ pub(crate) struct SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
-    async fn build_snapshot(
-        &mut self,
-    ) -> Result<Snapshot<LeaderTerm, u64, crate::config::PeerAddresses, SnapshotData>, io::Error> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<SnapshotData>, io::Error> {
         let view = self.view.take().unwrap_or_else(|| self.engine.view());
         Ok(Snapshot {
             meta: self.meta.clone(),

@@ -69,14 +69,8 @@ const NOT_HERE: &[(&str, &str, &str)] = &[
     ),
     (
         "log.purged-before-it-was-sent",
-        "a stream ends with its replies, before the log that it reads is purged; this is a second check behind that",
+        "openraft purges nothing that a stream may still read; this is a second check behind that",
         "crates/consensus/src/log/store.rs: entries_can_be_read_while_the_disk_hangs_and_never_once_truncated",
-    ),
-    (
-        "network.replies-not-read",
-        "the connection must ask for another request between the end of the replies and the end of the stream; here both \
-         happen in one step of the scheduler",
-        "crates/consensus/src/network/mod.rs: a_stream_ends_when_its_replies_are_not_read",
     ),
     (
         "peer.unknown-without-data",

@@ -1,0 +1,53 @@
+//! Makes each change of the voters pass through a joint membership.
+//!
+//! openraft adds or removes a single voter with one entry. If the new voters then lose their
+//! majority, nothing can be committed or taken back. A joint membership can be
+//! [reverted](super::half_done).
+
+use std::collections::BTreeMap;
+
+use holdfast_types::NodeId;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::membership::RaftMembershipEdit;
+use openraft::raft::ClientWriteResponse;
+use openraft::{ChangeMembers, Precondition};
+
+use crate::apply::Raft;
+use crate::config::PeerAddresses;
+use crate::type_config::{Membership, Payload, StoredMembership, TypeConfig};
+
+type Edit = ChangeMembers<NodeId, PeerAddresses>;
+
+/// Commits a change, unless another one has come after `before`. `retain`: whether voters that
+/// leave stay learners.
+pub(super) async fn change(
+    raft: &Raft,
+    before: &StoredMembership,
+    edit: Edit,
+    retain: bool,
+) -> Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>> {
+    let follows = |id| {
+        [Precondition::LastMembershipLogId {
+            last_membership_log_id: id,
+        }]
+    };
+    let mut last = *before.log_id();
+    if let Some(joint) = between(before.membership(), edit.clone()) {
+        let appended = raft.append_membership(joint, Payload::Blank, follows(last));
+        last = Some(appended.await?.log_id);
+    }
+    // An edit applies to the last set of voters, so it now only drops the first one.
+    raft.change_membership_if(edit, retain, follows(last)).await
+}
+
+/// The joint membership of an edit. `None`: the voters stay, or openraft will refuse the edit.
+fn between(before: &Membership, edit: Edit) -> Option<Membership> {
+    let after = edit.apply(before, true).ok()?;
+    let (old, new) = (before.get_joint_config(), after.get_joint_config());
+    if old == new {
+        return None;
+    }
+    let sets = old.iter().chain(new).cloned().collect();
+    let nodes: BTreeMap<_, _> = before.nodes().map(|(id, node)| (*id, node.clone())).collect();
+    Membership::new(sets, nodes).ok()
+}
