@@ -85,6 +85,28 @@ async fn a_frozen_follower_delays_no_client_and_catches_up() {
     load::verify_everywhere(&cluster, &ledger).await;
 }
 
+/// On starved cores, each leader stalls now and then. If it gave up as soon as its lease has ended,
+/// elections would never stop.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_stalls_for_longer_than_its_lease_stays() {
+    // The lease lasts 4 s, and followers stand after 7.5 s to 8 s.
+    let cluster = Cluster::start_with(Options {
+        nodes: 5,
+        extra: "[raft]\nelection_timeout_ms_min = 3500\nelection_timeout_ms_max = 4000\n".to_owned(),
+        ..Options::default()
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let term = cluster.shard(leader).await.unwrap().term;
+
+    cluster.freeze(leader);
+    tokio::time::sleep(Duration::from_millis(4_500)).await;
+    cluster.thaw(leader);
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    assert_eq!(cluster.leader().await, leader);
+    assert_eq!(cluster.shard(leader).await.unwrap().term, term);
+}
+
 /// The warnings in the logs of `nodes`. Each node's ID is followed by the number of lines to skip.
 fn warnings(cluster: &Cluster, nodes: &[(u64, usize)]) -> Vec<String> {
     let mut found = Vec::new();

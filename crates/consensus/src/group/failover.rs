@@ -144,7 +144,12 @@ impl Failover {
                 header: Some(self.peers.header(leader, member.directory, ttl)),
                 offer: None,
             };
-            timeout(ttl, client.snapshot_progress(request)).await.ok()?.err()
+            let answer = timeout(ttl, client.snapshot_progress(request)).await.ok()?;
+            if answer.is_ok() {
+                // The leader is only slow, and more calls would make it slower.
+                sleep(Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 2).await;
+            }
+            answer.err()
         };
         answer.await.is_some_and(|status| tonic::was_refused(&status)) && !planted!("refusal-overlooked")
     }

@@ -344,12 +344,17 @@ impl Maintenance {
         }
     }
 
-    /// Records when a quorum last confirmed this leader, for health, status and metrics.
+    /// Records when a quorum last confirmed this leader, for its heartbeats, health and metrics.
     fn note_quorum(&self, metrics: &RaftMetrics<TypeConfig>) {
         if let Some(acknowledged) = &metrics.last_quorum_acked {
             self.peers.confirmed.note(acknowledged.0);
         }
-        let leads = metrics.current_leader == Some(metrics.id) && self.peers.confirmed.lately();
+        let is_leader = metrics.current_leader == Some(metrics.id);
+        let needs_others = metrics.membership_config.voter_ids().any(|id| id != metrics.id);
+        let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.0);
+        let standing = (is_leader && needs_others).then_some((metrics.current_term, acknowledged));
+        self.peers.quiet.tick(standing);
+        let leads = is_leader && self.peers.confirmed.lately();
         metrics::gauge!(RAFT_IS_LEADER).set(f64::from(u8::from(leads)));
     }
 

@@ -122,7 +122,6 @@ pub(crate) fn raft_config(
     config: &ConsensusConfig,
     stands_for_election: bool,
 ) -> Result<Arc<openraft::Config>, StartError> {
-    let lease = config.election_timeout_ms_max;
     let settings = openraft::Config {
         cluster_name: config.cluster_id.to_string(),
         heartbeat_interval: config.heartbeat_interval_ms,
@@ -138,9 +137,8 @@ pub(crate) fn raft_config(
         api_channel_size: Some(4_096),
         enable_elect: stands_for_election,
         enable_pre_vote: Some(true),
-        // A leader without a quorum stops its heartbeats for a while. Otherwise the members that
-        // still receive them could not elect another leader.
-        quorum_loss_probe_interval: Some(lease * 3),
+        // `network::quiet` does that, with more patience.
+        quorum_loss_probe_interval: None,
         // A restarted leader would stand at once, without asking whether it has a successor.
         enable_leader_restore: Some(false),
         // A follower whose log has lost its end has forgotten entries that it acknowledged. The

@@ -1,9 +1,10 @@
-//! Heartbeats to a member that is further away than the time between two of them.
+//! Heartbeats to a member that answers late, because it is far away or short of CPU time.
 //!
-//! openraft sends a member no heartbeat while the last one is unanswered, so such a member would get
-//! too few. Here the call continues aside, and its answer counts for a later heartbeat. The leader
-//! then takes the answer for a round trip newer than it is. That only delays the moment at which it
-//! notices silence: no read relies on heartbeats.
+//! openraft sends a member no heartbeat while the last one is unanswered, and dates an answer back
+//! to its request. So a slow quorum would look like a lost one. Here the call continues aside, and
+//! its answer counts for a later heartbeat. The leader then takes the answer for a round trip newer
+//! than it is. That only delays the moment at which it notices silence: no read relies on
+//! heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,34 +13,37 @@ use holdfast_markers::reached;
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Network;
 use crate::runtime::timeout;
 use crate::type_config::{AppendAnswer, AppendResult, TypeConfig};
 
-/// The newest answer to a heartbeat that openraft has not got, and when the heartbeat was sent.
+/// The heartbeats to one member.
 #[derive(Clone, Default)]
-pub(super) struct LateAnswer(Arc<Mutex<Option<(Instant, AppendAnswer)>>>);
+pub(super) struct Heartbeats(Arc<Mutex<Beats>>);
+
+#[derive(Default)]
+struct Beats {
+    /// When the newest heartbeat was sent, if it is unanswered.
+    unanswered: Option<Instant>,
+    /// The newest answer that openraft has not got, and when its heartbeat was sent.
+    late: Option<(Instant, AppendAnswer)>,
+}
 
 impl Network {
     /// Sends a heartbeat. Returns its answer, or else a late one, before the next is due.
     pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendResult {
-        let (network, sent, matched) = (self.clone(), Instant::now(), request.prev_log_id);
-        let (answer, answered) = tokio::sync::oneshot::channel();
-        tokio::spawn(async move {
-            // A conflict is about the entry that this heartbeat names, not a later one.
-            if let Err(Ok(late)) = answer.send(network.append_within(request, network.call_ttl()).await)
-                && !matches!(late, Err(AppendError::Conflict { .. }))
-            {
-                *network.late_answer.0.lock() = Some((sent, late));
-            }
-        });
+        let matched = request.prev_log_id;
         let patience = Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 3 / 4;
-        let own = timeout(patience, answered).await;
-        let late = self.late_answer.0.lock().take();
+        let mut own = None;
+        if !self.is_overloaded() && !self.peers.quiet.holds_back(request.vote.leader_id.term) {
+            own = timeout(patience, self.send_aside(request)).await.ok();
+        }
+        let late = self.heartbeats.0.lock().late.take();
         match (own, late.filter(|(sent, _)| sent.elapsed() < self.stream_ttl())) {
-            (Ok(Ok(own)), _) => own,
+            (Some(Ok(own)), _) => own,
             (_, Some((_, vote @ Err(AppendError::HigherVote(_))))) => Ok(vote),
             (_, Some(_)) => {
                 reached!("network.heartbeat-answered-late");
@@ -47,5 +51,32 @@ impl Network {
             }
             (_, None) => Err(self.timed_out(RPCTypes::AppendEntries, patience)),
         }
+    }
+
+    /// Whether a near member still owes the last answer. More heartbeats would only wait behind
+    /// that one, and take the CPU time that it lacks. It may be lost, so a few are sent anyway.
+    fn is_overloaded(&self) -> bool {
+        let pause = Duration::from_millis(self.peers.config.election_timeout_ms_max) / 3;
+        let unanswered = self.heartbeats.0.lock().unanswered;
+        unanswered.is_some_and(|sent| sent.elapsed() < pause) && !self.peers.is_far(self.target)
+    }
+
+    /// The call outlasts the receiver of its answer.
+    fn send_aside(&self, request: AppendEntriesRequest<TypeConfig>) -> oneshot::Receiver<AppendResult> {
+        let (network, sent) = (self.clone(), Instant::now());
+        self.heartbeats.0.lock().unanswered = Some(sent);
+        let (answer, answered) = oneshot::channel();
+        tokio::spawn(async move {
+            let result = network.append_within(request, network.stream_ttl()).await;
+            let mut beats = network.heartbeats.0.lock();
+            beats.unanswered.take_if(|newest| *newest == sent);
+            // A conflict is about the entry that this heartbeat names, not a later one.
+            if let Err(Ok(late)) = answer.send(result)
+                && !matches!(late, Err(AppendError::Conflict { .. }))
+            {
+                beats.late = Some((sent, late));
+            }
+        });
+        answered
     }
 }

@@ -17,6 +17,7 @@ mod heartbeats;
 mod held_entries;
 mod patience;
 pub(crate) mod peers;
+pub(crate) mod quiet;
 pub(crate) mod relay;
 pub(crate) mod request_stream;
 mod snapshots;
@@ -48,7 +49,7 @@ use tonic::{Code, Response, Status, Streaming};
 use crate::config::PeerAddresses;
 use crate::log::store::LogStore;
 use crate::network::compression::Compressible;
-use crate::network::heartbeats::LateAnswer;
+use crate::network::heartbeats::Heartbeats;
 use crate::network::patience::{Slowness, Unanswered};
 use crate::network::peers::{Peers, Purpose};
 use crate::runtime::timeout;
@@ -73,7 +74,7 @@ pub(crate) struct Network {
     /// The member's addresses when this connection was created.
     addresses: PeerAddresses,
     purpose: Purpose,
-    late_answer: LateAnswer,
+    heartbeats: Heartbeats,
     slowness: Slowness,
     has_replicated: bool,
 }
@@ -86,7 +87,7 @@ impl NetworkFactory {
             target,
             addresses: node.clone(),
             purpose,
-            late_answer: LateAnswer::default(),
+            heartbeats: Heartbeats::default(),
             slowness: Slowness::default(),
             has_replicated: false,
         }
@@ -181,8 +182,8 @@ impl Network {
         }
     }
 
-    /// How long a small request of the replication stream may stay unanswered. This is longer than
-    /// a call's timeout, because the answer waits for the peer's disk.
+    /// How long a small request of Raft may stay unanswered. This is longer than a call's timeout,
+    /// because the answer waits for the peer's disk and CPU.
     fn stream_ttl(&self) -> Duration {
         Duration::from_millis(
             self.peers
@@ -303,7 +304,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         }
         match self.purpose {
             Purpose::Heartbeat => self.heartbeat(rpc).await,
-            _ => self.append_within(rpc, self.call_ttl()).await,
+            _ => self.append_within(rpc, self.stream_ttl()).await,
         }
     }
 
@@ -346,7 +347,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        // The answer to a vote request waits for the peer's disk.
         let ttl = self.stream_ttl();
         let request = convert::vote_request_to_wire(&rpc, self.header(ttl));
         let mut client = self.client()?;
@@ -359,7 +359,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let ttl = self.call_ttl();
+        let ttl = self.stream_ttl();
         let request = convert::vote_request_to_wire(&rpc, self.header(ttl));
         let mut client = self.client()?;
         let reply = self.call(RPCTypes::Vote, ttl, client.pre_vote(request)).await?;

@@ -26,6 +26,7 @@ use crate::fatal::FatalSink;
 use crate::network::backoff_reset::BackoffReset;
 use crate::network::commit_notices::CommitNotices;
 use crate::network::confirmed::Confirmed;
+use crate::network::quiet::Quiet;
 use crate::network::stand_ins::StandIns;
 use crate::snapshot::deliveries::Deliveries;
 
@@ -95,6 +96,7 @@ pub(crate) struct Peers {
     pub(crate) transferring: Mutex<String>,
     /// When a quorum last confirmed a leader.
     pub(crate) confirmed: Confirmed,
+    pub(crate) quiet: Quiet,
     /// The messages that only tell members of a commit.
     pub(crate) commit_notices: CommitNotices,
     /// The snapshots being sent to members.
@@ -131,6 +133,7 @@ impl Peers {
     ) -> Self {
         Peers {
             confirmed: Confirmed::new(&config),
+            quiet: Quiet::new(&config),
             tls: Mutex::new(config.tls.clone()),
             config,
             applied,

@@ -1,0 +1,88 @@
+//! A leader without a quorum stops its heartbeats from time to time. Otherwise the members that
+//! still receive them could not elect another leader.
+//!
+//! openraft can do that, but it begins as soon as the lease has ended, and then overlooks late
+//! answers. On starved cores, each leader would give up in turn. So this waits twice as long, and
+//! counts heartbeat intervals in which the process has run, not the time on the clock.
+
+use holdfast_markers::reached;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::config::ConsensusConfig;
+
+/// A leader falls quiet after this many leases without a quorum.
+const GRACE_LEASES: u64 = 2;
+/// It then alternates between silence and heartbeats, each for this many leases. The followers'
+/// timeouts end within two.
+const TURN_LEASES: u64 = 3;
+
+/// The term in which this node leads, and when a quorum has last answered it.
+pub(crate) type Standing = (u64, Option<Instant>);
+
+/// Whether this node holds back its heartbeats.
+pub(crate) struct Quiet {
+    /// The lease, in heartbeat intervals.
+    lease: u64,
+    /// The newest standing, and for how many intervals it has been the same.
+    unchanged: Mutex<(Option<Standing>, u64)>,
+}
+
+impl Quiet {
+    pub(crate) fn new(config: &ConsensusConfig) -> Self {
+        let interval_ms = config.heartbeat_interval_ms.max(1);
+        Quiet {
+            lease: config.election_timeout_ms_max.div_ceil(interval_ms).max(1),
+            unchanged: Mutex::default(),
+        }
+    }
+
+    /// Notes that a heartbeat interval has passed. `None`: this node does not lead other voters.
+    pub(crate) fn tick(&self, standing: Option<Standing>) {
+        let mut unchanged = self.unchanged.lock();
+        let intervals = if unchanged.0 == standing {
+            unchanged.1 + 1
+        } else {
+            0
+        };
+        *unchanged = (standing, intervals);
+    }
+
+    /// Whether the leader of `term` must send no heartbeat now.
+    pub(crate) fn holds_back(&self, term: u64) -> bool {
+        let (standing, intervals) = *self.unchanged.lock();
+        let overdue = (intervals / self.lease).checked_sub(GRACE_LEASES);
+        let is_quiet = standing.is_some_and(|(leads_in, _)| leads_in == term)
+            && overdue.is_some_and(|leases| (leases / TURN_LEASES).is_multiple_of(2));
+        if is_quiet {
+            reached!("network.leader-without-quorum-is-quiet");
+        }
+        is_quiet
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use holdfast_types::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_without_answers_alternates_between_silence_and_heartbeats() {
+        let quiet = Quiet::new(&ConsensusConfig {
+            election_timeout_ms_max: 200,
+            ..ConsensusConfig::new(ClusterId(uuid::Uuid::nil()), 1)
+        });
+        let beats = |standing, intervals| -> String {
+            let beat = |_| {
+                quiet.tick(standing);
+                if quiet.holds_back(7) { '.' } else { '|' }
+            };
+            (0..intervals).map(beat).collect()
+        };
+        assert_eq!(beats(Some((7, None)), 18), "||||......||||||..");
+        assert!(!quiet.holds_back(8), "it has been elected again");
+        assert_eq!(beats(Some((7, Some(Instant::now()))), 5), "||||.");
+        assert_eq!(beats(None, 6), "||||||");
+    }
+}
