@@ -237,7 +237,7 @@ public final class Items {
     var request =
         ListItemsRequest.newBuilder()
             .setParent(parent(accountId))
-            .setPrefix(checked(prefix))
+            .setPrefix(prefix)
             .setPageSize(1_000)
             .build();
     return holdfast
@@ -245,35 +245,20 @@ public final class Items {
         .map(Item::new);
   }
 
-  /** Refuses a key that would reach the node as another one: "null", or with a "?" in it. */
-  static String checked(String key) {
-    if (!isText(key)) {
-      throw new IllegalArgumentException(
-          "a key must not contain half a surrogate pair; write binary data in hex or Base64");
-    }
-    return key;
-  }
-
-  private static boolean isText(String key) {
-    return Objects.requireNonNull(key, "a key must not be null")
-        .codePoints()
-        .noneMatch(point -> Character.getType(point) == Character.SURROGATE);
-  }
-
   /** A write with the expiry of this view. */
   ItemWrite.Builder value(String key) {
-    return expiry.toBuilder().setCollection(collection).setKey(checked(key));
+    return expiry.toBuilder().setCollection(collection).setKey(key);
   }
 
   ItemWrite.Builder deletion(String key) {
-    return ItemWrite.newBuilder().setCollection(collection).setKey(checked(key)).setDelete(true);
+    return ItemWrite.newBuilder().setCollection(collection).setKey(key).setDelete(true);
   }
 
   /** The condition of this view, or none. */
   List<ItemCondition> conditions(String key) {
     return condition == null
         ? List.of()
-        : List.of(condition.toBuilder().setCollection(collection).setKey(checked(key)).build());
+        : List.of(condition.toBuilder().setCollection(collection).setKey(key).build());
   }
 
   private Pending<Optional<Item>> getting(String accountId, String key) {
@@ -288,7 +273,7 @@ public final class Items {
         LookupItemRequest.newBuilder()
             .setParent(holdfast.realmName())
             .setCollection(collection)
-            .setKey(isText(key) ? key : "");
+            .setKey(key);
     return holdfast
         .start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true)
         .absentIfInvalid("key")
@@ -404,6 +389,6 @@ public final class Items {
   }
 
   private String name(String accountId, String key) {
-    return parent(accountId) + "/items/" + checked(key);
+    return parent(accountId) + "/items/" + Objects.requireNonNull(key, "a key must not be null");
   }
 }

@@ -164,7 +164,6 @@ public final class Transaction {
   }
 
   private ItemCondition.Builder condition(Items items, String accountId, String key) {
-    Items.checked(key);
     return part(items, accountId)
         .addConditionsBuilder()
         .setCollection(items.collection)

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.ObjectMapper;
 import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
 import dev.holdfast.Items;
 import dev.holdfast.OwnedItem;
@@ -63,13 +64,13 @@ class ItemsTest {
             key -> sessions.take(key),
             key -> sessions.delete("ada", key),
             key -> sessions.delete(Items.ANY_ACCOUNT, key),
-            key -> sessions.list("ada", key),
-            key -> holdfast.transaction().requireExists(sessions, "ada", key));
+            key -> sessions.list("ada", key).toList(),
+            key -> holdfast.transaction().requireExists(sessions, "ada", key).commit());
     List<String> keys = List.of("a?", "a\uD83D\uDE00", "null");
     keys.forEach(key -> sessions.put("ada", key, "1"));
     for (Consumer<String> call : calls) {
       assertThrows(NullPointerException.class, () -> call.accept(null));
-      assertThrows(IllegalArgumentException.class, () -> call.accept("a\uD83D"));
+      assertThrows(HoldfastException.Invalid.class, () -> call.accept("a\uD83D"));
     }
     assertEquals(Optional.empty(), sessions.lookup("a\uD83D"));
     keys.forEach(key -> assertEquals("1", sessions.get("ada", key).orElseThrow().json()));
