@@ -127,6 +127,12 @@ impl Corrections {
         }
     }
 
+    /// Whether the log clock was ahead at this stamp, and the leader did not doubt it: an operator
+    /// had confirmed the time, or the leader ran an earlier release.
+    pub fn was_believed(&self, stamp: Stamp) -> bool {
+        self.0.iter().any(|one| one.covers(stamp) && stamp <= one.from)
+    }
+
     /// The earliest stamp that a change at this true time can have.
     pub fn stamp_at(&self, time: Millis) -> Stamp {
         let Some(end) = self.0.iter().find(|one| time < one.next.millis()) else {

@@ -1,7 +1,7 @@
 //! The part of the log clock that is not confirmed, and the corrections of that clock. Key: shard 0
 //! (4 bytes), `z`, in the meta family.
 
-use holdfast_accounts::{Row, Versioned};
+use holdfast_accounts::{ItemKey, Row, RowKey, Versioned};
 use holdfast_machine::{Body, Mutation, Write};
 use holdfast_types::{Correction, Corrections, Item, Millis, RowKind, Stamp};
 
@@ -77,10 +77,10 @@ impl Record<Clock> {
 }
 
 /// Corrects the lifetimes in a row that were counted from a wrong time.
-pub(super) fn correct(view: &dyn View, row: &mut Versioned<Row>) -> Result<(), EngineError> {
-    match &mut row.value {
-        Row::Item(item) => correct_item(view, item)?,
-        Row::VerificationCodes(codes) => {
+pub(super) fn correct(view: &dyn View, name: &RowKey, row: &mut Versioned<Row>) -> Result<(), EngineError> {
+    match (name, &mut row.value) {
+        (RowKey::Item(key), Row::Item(item)) => correct_item(view, key, row.stamp, item)?,
+        (_, Row::VerificationCodes(codes)) => {
             let corrections = corrections(view)?;
             for code in codes {
                 code.expire_time = corrections.end_of(row.stamp, code.expire_time);
@@ -91,16 +91,26 @@ pub(super) fn correct(view: &dyn View, row: &mut Versioned<Row>) -> Result<(), E
     Ok(())
 }
 
-/// Corrects the lifetime of an item if it was counted from a wrong time.
-pub(super) fn correct_item(view: &dyn View, item: &mut Item) -> Result<(), EngineError> {
-    let Some(start) = item.counted_from else {
+/// Corrects the lifetime of an item whose row has `stamp`, if it was counted from a wrong time.
+pub(super) fn correct_item(
+    view: &dyn View,
+    key: &ItemKey,
+    stamp: Stamp,
+    item: &mut Item,
+) -> Result<(), EngineError> {
+    let Some(end) = item.expire_time else {
         return Ok(());
     };
-    let corrected = corrections(view)?.corrected(start);
-    let error_ms = start.millis().0 - corrected.millis().0;
-    if error_ms > 0 {
-        item.expire_time = item.expire_time.map(|time| time.minus(error_ms));
-        item.counted_from = Some(corrected);
+    let corrections = corrections(view)?;
+    if let Some(start) = item.counted_from {
+        let corrected = corrections.corrected(start);
+        let error_ms = start.millis().0 - corrected.millis().0;
+        if error_ms > 0 {
+            (item.expire_time, item.counted_from) = (Some(end.minus(error_ms)), Some(corrected));
+        }
+    } else if corrections.was_believed(stamp) && !key.place.is_internal() {
+        // The item does not say whether its end was counted. A session must not outlive its `ttl`.
+        item.expire_time = Some(corrections.end_of(stamp, end));
     }
     Ok(())
 }

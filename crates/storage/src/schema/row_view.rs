@@ -119,7 +119,7 @@ impl RowView {
         };
         let mut row = value.map(open).transpose()?;
         if let Some(row) = &mut row {
-            clock::correct(&*self.view, row)?;
+            clock::correct(&*self.view, name, row)?;
         }
         Ok(row)
     }

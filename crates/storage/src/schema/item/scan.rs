@@ -69,9 +69,10 @@ pub fn scan<'v>(
 fn read(view: &dyn View, keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
     Ok(match met? {
         Met::Own((position, value)) if KIND.has_key(&position) => {
-            let mut item = row::unseal(Some(keys), KIND, (&position, &value), decode)?.value;
-            clock::correct_item(view, &mut item)?;
-            let item = Some((decode_key(&position)?, item));
+            let mut row = row::unseal(Some(keys), KIND, (&position, &value), decode)?;
+            let key = decode_key(&position)?;
+            clock::correct_item(view, &key, row.stamp, &mut row.value)?;
+            let item = Some((key, row.value));
             Scanned { position, item }
         }
         Met::Own((position, _)) | Met::Foreign(position) => Scanned { position, item: None },
