@@ -107,8 +107,8 @@ pub(crate) async fn unexplained(db: &Client, ids: &[&String]) -> Attempt<Vec<Str
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// Stores that triggers have queued these IDs, which the view cannot have. Nobody knows whose
-/// changes they stand for, so only a person can end these problems.
+/// Stores that triggers have queued these IDs, which the view cannot have. They may stand for
+/// any user, so only a person can end these problems.
 pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
     let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
                ON CONFLICT DO NOTHING";

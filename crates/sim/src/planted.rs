@@ -629,7 +629,7 @@ pub const PLANTED: &[Planted] = &[
     },
     Planted {
         name: "unconfirmed-time-destroys",
-        what: "purges and the window of request ids go by a log clock that nobody has seen pass",
+        what: "purges and the window of request ids go by a log clock that no node has seen pass",
         caught_by: "true time, nothing lost, liveness",
         needs: "a start of all nodes with clocks that are ahead",
         scenario: Some("life-with-wrong-clocks"),

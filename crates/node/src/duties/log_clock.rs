@@ -1,4 +1,4 @@
-//! Moves the log clock: with the steady time, past a leap that nobody has witnessed, and back.
+//! Moves the log clock: with the steady time, past a leap that no node has witnessed, and back.
 //!
 //! | the wall clocks are | the leader |
 //! |---|---|
@@ -151,8 +151,10 @@ impl<'s> Situation<'s> {
             record.since_stamp = Stamp::in_era(self.log.era(), wall).0;
         }
         record.unconfirmed_ms += leap_ms;
-        let is_usual = may_be_outage && !waits_for_operator && record.unconfirmed_ms <= OUTAGE_MS_MAX;
-        record.confirm_time_ms = if is_usual { wall.plus(WAIT_MS).0 } else { 0 };
+        record.confirm_time_ms = match may_be_outage && !waits_for_operator {
+            true => confirm_time_ms(record.unconfirmed_ms, wall),
+            false => 0,
+        };
         self.propose(Body::Mutate(self.record.overwrite()), wall).await?;
         tracing::warn!(
             leap_ms,
@@ -190,11 +192,7 @@ impl<'s> Situation<'s> {
         match record.value.unconfirmed_ms.saturating_sub(by_ms) {
             rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
                 (record.value.unconfirmed_ms, record.value.since_stamp) = (rest_ms, next.0);
-                record.value.confirm_time_ms = if rest_ms <= OUTAGE_MS_MAX {
-                    wall.plus(WAIT_MS).0
-                } else {
-                    0
-                };
+                record.value.confirm_time_ms = confirm_time_ms(rest_ms, wall);
             }
             _ => record.value.confirm(),
         }
@@ -222,6 +220,14 @@ impl<'s> Situation<'s> {
                 "the cluster's time has just changed",
             )),
         }
+    }
+}
+
+/// When an outage of this length confirms itself. 0: only an operator confirms it.
+fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
+    match outage_ms <= OUTAGE_MS_MAX {
+        true => wall.plus(WAIT_MS).0,
+        false => 0,
     }
 }
 

@@ -118,7 +118,7 @@ impl FreshRows<'_> {
     /// Lets other tasks run during a scan whose answer has `bytes` so far.
     ///
     /// # Errors
-    /// If there is no memory to keep these bytes meanwhile.
+    /// If there is no memory to keep these bytes until then.
     pub(crate) async fn pause(&self, bytes: usize) -> Result<(), Failure> {
         self.kept.store(bytes, Ordering::Relaxed);
         self.count_draft(0)?;

@@ -42,8 +42,8 @@ pub(super) struct Holder {
     pub(super) buffers: Arc<Buffers>,
     pub(super) began: Instant,
     meter: Mutex<Meter>,
-    /// `None`: it has ended or was cut off. The content refers to its holder, so whoever fills it
-    /// must empty it in the end.
+    /// `None`: it has ended or was cut off. The content refers to its holder, so it must be
+    /// emptied in the end.
     pub(super) content: Mutex<Option<Content>>,
 }
 

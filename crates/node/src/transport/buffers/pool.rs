@@ -1,6 +1,6 @@
 //! The memory of one port, and who gives way when it is full.
 //!
-//! Nobody waits for room, because the bytes would then wait in HTTP's buffers instead. A holder
+//! No call waits for room, because the bytes would then wait in HTTP's buffers instead. A holder
 //! that does not fit makes room in three steps, and is refused if that is not enough:
 //!
 //! 1. Large holders that have stalled are cut off. Those with the most bytes for the longest time

@@ -117,7 +117,7 @@ struct Compared<'t> {
 }
 
 impl<'t> Compared<'t> {
-    /// `None` if nobody can log in to it: it is purged, merged, or was created later.
+    /// `None` if no login to it is possible: it is purged, merged, or was created later.
     fn of(trail: &'t Trail, view: &Arc<dyn View>, key: &[u8]) -> Result<Option<Self>, EngineError> {
         let key = account::decode_key(key)?;
         let exists = realm::read(&**view, key.realm)?
