@@ -263,11 +263,12 @@ async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
     let mut world = World::new(1).await;
     world.restart_with(40 * DAY).await;
     world.api().confirm_time(&*world.cluster.clocks[&1]).await;
-    for (key, ttl) in [("brief", "200s"), ("long", "3600s")] {
+    for (key, ttl) in [("brief", "200s"), ("long", "3600s"), ("third", "200s")] {
         let name = item(ANN, &format!("sessions/{key}"));
         let request =
             json!({ "name": name, "json": "1", "ttl": ttl, "requestId": world.id_by_their_clock() });
         world.api().ok("PutItem", request).await;
+        sleep(Duration::from_secs(10)).await;
     }
     sleep(Duration::from_secs(70)).await;
     world.restart_with(0).await;
@@ -282,6 +283,7 @@ async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
     sleep(Duration::from_secs(302)).await;
     assert!(!world.has("brief").await && world.has("long").await);
     world.api().ok("PutItem", put()).await;
+    // The collection is full of them, and their removal is set for the wrong time.
     world.assert_ttl_is_kept().await;
     assert_eq!(
         world.api().fails("IncrementItem", world.increment.clone()).await,

@@ -217,7 +217,12 @@ impl<V: View> Draft<'_, V> {
             tally.claimed += u64::from(new.is_claimed);
         }
         if let Some(time) = new.as_ref().and_then(|new| new.expire_time) {
-            self.want_pass(account, time);
+            // The pass for the soonest item may have been held back, or set for a wrong time.
+            let soonest = self
+                .inventory(account)
+                .soonest
+                .filter(|_| self.needs_room(account));
+            self.want_pass(account, soonest.map_or(time, |soonest| soonest.min(time)));
         }
         for (item, sign) in [(old, -1), (new.as_ref(), 1)] {
             let Some(item) = item else { continue };
@@ -261,6 +266,14 @@ impl<V: View> Draft<'_, V> {
             let rules = self.ctx.realm.config.collections.get(name);
             rules.is_some_and(|rules| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max)
         })
+    }
+
+    /// Whether expired items wait for their pass because of the clocks.
+    pub(crate) fn is_pass_delayed(&self, id: &AccountId) -> bool {
+        let Inventory { soonest, due, .. } = self.inventory(id);
+        let now = self.ctx.log_clock;
+        self.ctx.doubt.unconfirmed_ms > 0
+            || (self.ctx.doubt.era > 0 && soonest.is_some_and(|time| time <= now) && *due > Some(now))
     }
 
     /// Makes sure that a pass over the account's items begins at this time, or some time after it.

@@ -80,6 +80,10 @@ impl Record<Clock> {
 pub(super) fn correct(view: &dyn View, name: &RowKey, row: &mut Versioned<Row>) -> Result<(), EngineError> {
     match (name, &mut row.value) {
         (RowKey::Item(key), Row::Item(item)) => correct_item(view, key, row.stamp, item)?,
+        (_, Row::Inventory(inventory)) => {
+            let corrections = corrections(view)?;
+            inventory.soonest = inventory.soonest.map(|time| corrections.end_of(row.stamp, time));
+        }
         (_, Row::VerificationCodes(codes)) => {
             let corrections = corrections(view)?;
             for code in codes {

@@ -238,8 +238,8 @@ pub(super) fn check_limits<V: View>(
         return Ok(());
     };
     let (before, after) = draft.item_counts(&key.account, name);
-    // Expired items wait for a confirmation of the time, but new sessions must not.
-    let room = 1 + u64::from(draft.ctx.doubt.unconfirmed_ms > 0 && rules.default_ttl_ms.is_some());
+    // New sessions must not wait for the clocks, although the removal of expired ones does.
+    let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_pass_delayed(&key.account));
     if let ItemAction::Put {
         value,
         restored: Some(_),
