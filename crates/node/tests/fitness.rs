@@ -94,3 +94,14 @@ async fn a_leader_without_room_hands_over_only_to_a_voter_with_room() {
     sleep(Duration::from_secs(20)).await;
     assert_eq!(term(), before, "no other node would do better");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_former_leader_whose_disk_hangs_names_its_disk() {
+    let (cluster, leader, others) = started(3).await;
+    cluster.disks[&leader].configure(|faults| faults.sync_stalled = true);
+    sleep(Duration::from_secs(20)).await;
+    writes_resume(&cluster, others[0]).await;
+    assert!(cluster.alarm(leader, AlarmKind::DiskSlow).await.is_some());
+    let alarm = cluster.alarm(leader, AlarmKind::NoLeader).await.unwrap();
+    assert!(alarm.contains("its own disk does not respond"), "{alarm}");
+}
