@@ -16,6 +16,7 @@ use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, Family, Millis, NodeId, ShardEpoch};
+use madsim::rand::{Rng, thread_rng};
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -113,8 +114,8 @@ async fn write(
     indexes
 }
 
-fn three_members() -> BTreeMap<NodeId, Member> {
-    let addresses: BTreeMap<_, _> = (1..=3)
+fn group_of(count: u64) -> BTreeMap<NodeId, Member> {
+    let addresses: BTreeMap<_, _> = (1..=count)
         .map(|id| {
             (
                 id,
@@ -125,7 +126,9 @@ fn three_members() -> BTreeMap<NodeId, Member> {
             )
         })
         .collect();
-    (1..=3).map(|id| (id, member(id, addresses.clone()))).collect()
+    (1..=count)
+        .map(|id| (id, member(id, addresses.clone())))
+        .collect()
 }
 
 /// Cuts the power of a member.
@@ -146,7 +149,7 @@ async fn running(member: &Member) -> Group {
 }
 
 async fn story() -> (Vec<u64>, State) {
-    let members = three_members();
+    let members = group_of(3);
     let mut indexes = write(&members, None, 0..30).await;
 
     let (first, _, _) = leader(&members, None).await;
@@ -179,7 +182,7 @@ async fn story() -> (Vec<u64>, State) {
 
 /// How long a follower lags after an absence, for absences of many lengths.
 async fn absences() -> Vec<Duration> {
-    let members = three_members();
+    let members = group_of(3);
     write(&members, None, 0..10).await;
     let (leading, ..) = leader(&members, None).await;
     let follower = &members[&(leading % 3 + 1)];
@@ -210,7 +213,7 @@ async fn absences() -> Vec<Duration> {
 /// Hands over leadership several times while clients read, and returns the longest time that a read
 /// took.
 async fn hand_overs() -> Duration {
-    let members = three_members();
+    let members = group_of(3);
     write(&members, None, 0..10).await;
     let longest = Arc::new(Mutex::new(Duration::ZERO));
     for _ in 0..20 {
@@ -236,6 +239,32 @@ async fn hand_overs() -> Duration {
         }
     }
     *longest.lock().unwrap()
+}
+
+/// Lets each of five voters run only for moments, as a limit on its CPU time does. Returns by how
+/// much the term rises in a minute.
+async fn starved() -> u64 {
+    let members = group_of(5);
+    write(&members, None, 0..10).await;
+    let (_, _, first_term) = leader(&members, None).await;
+    let until = Instant::now() + Duration::from_secs(60);
+    let throttle = |member: &Member| {
+        let node = member.node.id();
+        tokio::spawn(async move {
+            while Instant::now() < until {
+                let stall = Duration::from_millis(thread_rng().gen_range(300..600));
+                Handle::current().pause(node);
+                tokio::time::sleep(stall).await;
+                Handle::current().resume(node);
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        })
+    };
+    for throttled in members.values().map(throttle).collect::<Vec<_>>() {
+        throttled.await.unwrap();
+    }
+    write(&members, None, 10..11).await;
+    leader(&members, None).await.2 - first_term
 }
 
 /// A process can run only one simulation. The environment variable `MADSIM_TEST_SEED` may choose
@@ -273,4 +302,11 @@ fn a_returning_member_does_not_wait_for_the_end_of_a_pause() {
     // Two heartbeats, plus the time for the messages.
     let most = Duration::from_millis(250);
     assert!(lags.iter().all(|lag| *lag < most), "{lags:?}");
+}
+
+#[test]
+fn voters_that_are_short_of_cpu_time_keep_their_leader() {
+    let (seed, runtime) = simulation();
+    let elections = runtime.block_on(starved());
+    assert_eq!(elections, 0, "seed {seed}");
 }

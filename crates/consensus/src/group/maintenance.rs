@@ -71,6 +71,7 @@ pub(crate) async fn watch_leadership(
         let Some((term, leader, is_me)) = present_leader(&mut receiver, &mut server).await else {
             return;
         };
+        peers.restraint.note(term);
         let changed = sender.send_if_modified(|current| {
             let ready = is_me && current.ready && current.term == term;
             let next = Leadership {

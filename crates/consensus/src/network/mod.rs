@@ -20,6 +20,7 @@ pub(crate) mod peers;
 pub(crate) mod quiet;
 pub(crate) mod relay;
 pub(crate) mod request_stream;
+mod restraint;
 mod snapshots;
 mod stand_in_replies;
 pub(crate) mod stand_ins;
@@ -362,7 +363,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let ttl = self.stream_ttl();
         let request = convert::vote_request_to_wire(&rpc, self.header(ttl));
         let mut client = self.client()?;
+        let check = || match self.peers.restraint.allows(rpc.vote.leader_id.term) {
+            true => Ok(()),
+            false => Err(self.timed_out(RPCTypes::Vote, ttl)),
+        };
+        check()?;
         let reply = self.call(RPCTypes::Vote, ttl, client.pre_vote(request)).await?;
+        check()?;
         convert::vote_reply_from_wire(reply).map_err(|status| self.error(&status))
     }
 

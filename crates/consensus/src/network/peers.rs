@@ -27,6 +27,7 @@ use crate::network::backoff_reset::BackoffReset;
 use crate::network::commit_notices::CommitNotices;
 use crate::network::confirmed::Confirmed;
 use crate::network::quiet::Quiet;
+use crate::network::restraint::Restraint;
 use crate::network::stand_ins::StandIns;
 use crate::snapshot::deliveries::Deliveries;
 
@@ -97,6 +98,7 @@ pub(crate) struct Peers {
     /// When a quorum last confirmed a leader.
     pub(crate) confirmed: Confirmed,
     pub(crate) quiet: Quiet,
+    pub(crate) restraint: Restraint,
     /// The messages that only tell members of a commit.
     pub(crate) commit_notices: CommitNotices,
     /// The snapshots being sent to members.
@@ -134,6 +136,7 @@ impl Peers {
         Peers {
             confirmed: Confirmed::new(&config),
             quiet: Quiet::new(&config),
+            restraint: Restraint::new(&config),
             tls: Mutex::new(config.tls.clone()),
             config,
             applied,

@@ -135,7 +135,16 @@ impl Core {
     /// lead.
     async fn standing(&self) -> Result<Standing, LeaderError> {
         let node = self.node;
-        let asked = self.raft.with_raft_state(move |state| Standing::of(state, node));
+        // openraft's `with_raft_state` logs an error for each caller that has given up.
+        let (answer, answered) = oneshot::channel();
+        let asked = async {
+            let ask = move |state: &RaftState<TypeConfig>| drop(answer.send(Standing::of(state, node)));
+            self.raft
+                .external_request(ask)
+                .await
+                .map_err(|error| error.to_string())?;
+            answered.await.map_err(|_| "Raft has stopped".to_owned())
+        };
         match self.fatal.unless_failed(asked).await {
             Some(Ok(Some(standing))) => Ok(standing),
             Some(Ok(None)) => {
@@ -143,7 +152,7 @@ impl Core {
                 let leader = self.raft.metrics().borrow_watched().current_leader;
                 Err(LeaderError::NotLeader(leader.filter(|leader| *leader != node)))
             }
-            Some(Err(error)) => Err(LeaderError::Failed(error.to_string())),
+            Some(Err(error)) => Err(LeaderError::Failed(error)),
             None => Err(LeaderError::Failed("this node has failed".into())),
         }
     }

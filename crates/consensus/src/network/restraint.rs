@@ -1,0 +1,97 @@
+//! A voter stands less often while terms follow each other quickly.
+//!
+//! On starved cores, an election takes longer than the election timeout. The next candidate would
+//! then depose each leader before it has done anything. So a voter sends no pre-vote in the first
+//! part of a term, and that part doubles with each short term in a row.
+//!
+//! A transfer of leadership and the election after a refused connection do not wait for this.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::config::ConsensusConfig;
+
+/// The pause is at most two to the power of this many election timeouts.
+const DOUBLINGS_MAX: u32 = 3;
+/// A term is short if it ends within this many election timeouts after its pause.
+const SHORT: u32 = 4;
+
+/// Whether this node may ask for pre-votes.
+pub(crate) struct Restraint {
+    timeout: Duration,
+    newest: Mutex<Option<Term>>,
+}
+
+#[derive(Clone, Copy)]
+struct Term {
+    number: u64,
+    /// The number of short terms right before this one.
+    streak: u32,
+    pause_end: Instant,
+}
+
+impl Restraint {
+    pub(crate) fn new(config: &ConsensusConfig) -> Self {
+        Restraint {
+            timeout: Duration::from_millis(config.election_timeout_ms_max),
+            newest: Mutex::default(),
+        }
+    }
+
+    /// Notes the term of this node's vote.
+    pub(crate) fn note(&self, number: u64) {
+        let (mut newest, now) = (self.newest.lock(), Instant::now());
+        let streak = match *newest {
+            Some(last) if last.number >= number => return,
+            Some(last) if now < last.pause_end + self.timeout * SHORT => (last.streak + 1).min(DOUBLINGS_MAX),
+            _ => 0,
+        };
+        // The voters' pauses must not end together.
+        let pause = match streak {
+            0 => Duration::ZERO,
+            _ => (self.timeout * (1 << streak)).mul_f64(rand::random_range(0.5..1.0)),
+        };
+        *newest = Some(Term {
+            number,
+            streak,
+            pause_end: now + pause,
+        });
+    }
+
+    /// Whether a pre-vote for this term may be asked for, or counted. openraft would count a late
+    /// answer for the following term.
+    pub(crate) fn allows(&self, number: u64) -> bool {
+        let newest = *self.newest.lock();
+        newest.is_none_or(|term| term.number < number && term.pause_end <= Instant::now())
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use holdfast_types::ClusterId;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_grows_with_short_terms_and_ends_with_a_long_one() {
+        let restraint = Restraint::new(&ConsensusConfig {
+            election_timeout_ms_max: 1_000,
+            ..ConsensusConfig::new(ClusterId(uuid::Uuid::nil()), 1)
+        });
+        for (term, most_ms) in (1..).zip([0, 2_000, 4_000, 8_000, 8_000]) {
+            restraint.note(term);
+            let began = Instant::now();
+            while !restraint.allows(term + 1) {
+                sleep(Duration::from_millis(10)).await;
+            }
+            assert!((most_ms / 2..=most_ms).contains(&began.elapsed().as_millis()));
+            assert!(!restraint.allows(term), "that answer is late");
+        }
+        sleep(Duration::from_secs(4)).await;
+        restraint.note(6);
+        assert!(restraint.allows(7));
+    }
+}
