@@ -108,6 +108,8 @@ pub(crate) struct Named {
     pub(crate) name: String,
     /// Whether the settings name it as the user's ID.
     pub(crate) is_listed: bool,
+    /// See [`kind`].
+    pub(crate) kind: String,
 }
 
 /// What shows which columns have the same values. A column is its table's OID and its number.
@@ -115,16 +117,41 @@ pub(crate) struct Schema {
     pub(crate) view: u32,
     /// The stored queries of the view and of those that it reads.
     pub(crate) queries: Vec<(u32, String)>,
-    /// The operators `=`.
-    pub(crate) equalities: Vec<u32>,
+    /// The operators `=`, with the [`kind`] of what they compare.
+    pub(crate) equalities: BTreeMap<u32, String>,
+    /// Whether the view's ID is text, so that only its exact spelling finds a user.
+    pub(crate) has_text_id: bool,
+    /// The collations in which different texts are equal, except that of the view's ID.
+    pub(crate) loose_collations: Vec<u32>,
     /// Those of all tables that are read or listed.
     pub(crate) columns: BTreeMap<(u32, u32), Named>,
     pub(crate) foreign_keys: Vec<((u32, u32), (u32, u32))>,
 }
 
-pub(crate) async fn schema(db: &Client, settings: &Settings) -> Attempt<Schema> {
-    let query = "SELECT $1::text::regclass::oid, ARRAY(SELECT oid FROM pg_operator WHERE oprname = '=')";
-    let first = db.query_one(query, &[&settings.view]).await?;
+/// SQL for the kind of the type with this OID: `text`, `integer`, or the name of any other.
+fn kind(oid: &str) -> String {
+    format!(
+        "(SELECT CASE WHEN base = ANY ('{{text,varchar,bpchar,name}}'::regtype[]) THEN 'text'
+                      WHEN base = ANY ('{{int2,int4,int8}}'::regtype[]) THEN 'integer' ELSE base::text END
+          FROM pg_type t, LATERAL (SELECT coalesce(nullif(typbasetype, 0), t.oid)::regtype) b (base)
+          WHERE t.oid = {oid})"
+    )
+}
+
+/// `id_number`: the number of the view's column with the ID.
+pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> Attempt<Schema> {
+    let kind_of_column = kind("atttypid");
+    let query = format!(
+        "SELECT attrelid, {kind_of_column} = 'text',
+                ARRAY(SELECT oid FROM pg_collation WHERE NOT collisdeterministic AND oid <> attcollation)
+         FROM pg_attribute WHERE attrelid = $1::text::regclass AND attnum::int::oid = $2"
+    );
+    let first = db.query_one(&query, &[&settings.view, &id_number]).await?;
+    let query = format!(
+        "SELECT o.oid, {} FROM pg_operator o WHERE oprname = '=' AND oprleft <> 0",
+        kind("oprleft")
+    );
+    let equalities = db.query(&query, &[]).await?;
     let query = "SELECT ev_class, ev_action::text FROM read JOIN pg_rewrite ON ev_class = read.oid
                  WHERE relkind = 'v' AND ev_type = '1'";
     let queries = ask(db, settings, false, query).await?;
@@ -134,9 +161,9 @@ pub(crate) async fn schema(db: &Client, settings: &Settings) -> Attempt<Schema> 
              UNION ALL SELECT inhrelid, root, col, depth + 1 FROM listed JOIN pg_inherits ON inhparent = id
          )
          SELECT DISTINCT ON (attrelid, attnum) attrelid, attnum::int::oid, coalesce(root, attrelid)::regclass::text,
-                quote_ident(attname), (attname = col) IS TRUE
+                quote_ident(attname), (attname = col) IS TRUE, {kind_of_column}
          FROM pg_attribute LEFT JOIN listed ON id = attrelid
-         WHERE attnum > 0 AND attrelid = ANY (ARRAY(SELECT oid FROM read UNION SELECT root FROM listed))
+         WHERE attnum > 0 AND NOT attisdropped AND attrelid = ANY (ARRAY(SELECT oid FROM read UNION SELECT root FROM listed))
          ORDER BY attrelid, attnum, depth"
     );
     let (tables, names): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
@@ -151,10 +178,13 @@ pub(crate) async fn schema(db: &Client, settings: &Settings) -> Attempt<Schema> 
         table: row.get(2),
         name: row.get(3),
         is_listed: row.get(4),
+        kind: row.get(5),
     };
     Ok(Schema {
         view: first.get(0),
-        equalities: first.get(1),
+        has_text_id: first.get(1),
+        loose_collations: first.get(2),
+        equalities: equalities.iter().map(|row| (row.get(0), row.get(1))).collect(),
         queries: queries.iter().map(|row| (row.get(0), row.get(1))).collect(),
         columns: columns.iter().map(|row| (column(row, 0), named(row))).collect(),
         foreign_keys: keys.iter().map(|row| (column(row, 0), column(row, 2))).collect(),

@@ -12,6 +12,9 @@ const TABLES: &str = r#"
     UPDATE users SET number = 21 - id;
     CREATE TABLE bans (id bigint, user_id bigint, user_number bigint, user_text text) PARTITION BY HASH (id);
     CREATE TABLE all_bans PARTITION OF bans FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+    CREATE EXTENSION citext;
+    CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+    CREATE TABLE strikes (ban_id bigint, user_id bigint REFERENCES users, login citext);
     CREATE VIEW inner_view AS SELECT number AS id, id AS ":odd {name} (\", email FROM users"#;
 
 const BY_ID: &str = "users = 'id'";
@@ -19,10 +22,13 @@ const WITH_BANS: &str = "users = 'id'\nbans = 'user_id'";
 const BY_NUMBER: &str = "users = 'number'\nbans = 'user_id'";
 const OTHER_ID: &str = "the view's ID is users.number";
 const OTHER_KEY: &str = "it refers to users.id, which is not the view's ID";
+const SPELLING: &str = "with another spelling";
+const BY_EMAIL: &str = "users = 'email'\nbans = 'user_text'";
+const WITH_STRIKES: &str = "users = 'id'\nbans = 'user_id'\nstrikes = 'user_id'";
 
 /// A view, its `[tables]`, and why `setup` refuses them. Empty: it does not.
 #[rustfmt::skip]
-const SET_UPS: [(&str, &str, &str); 28] = [
+const SET_UPS: [(&str, &str, &str); 37] = [
     ("SELECT public_id FROM users", BY_ID, "the view's ID is users.public_id"),
     ("SELECT number FROM users", BY_ID, OTHER_ID),
     ("SELECT id FROM inner_view", BY_ID, OTHER_ID),
@@ -36,6 +42,15 @@ const SET_UPS: [(&str, &str, &str); 28] = [
     ("SELECT number FROM users", "users = 'number'\nconsents = 'user_id'", OTHER_KEY),
     ("SELECT u.id FROM users u LEFT JOIN bans ON user_number = u.id", WITH_BANS, "refers to the user: user_number"),
     ("SELECT b.id FROM users u JOIN bans b ON user_id = u.id", "users = 'id'\nbans = 'id'", "it refers to bans.user_id"),
+    ("SELECT email FROM users JOIN bans ON user_id = email::int", "users = 'email'\nbans = 'user_id'", SPELLING),
+    ("SELECT email FROM users JOIN bans ON user_text::uuid = email::uuid", BY_EMAIL, SPELLING),
+    ("SELECT email FROM users JOIN bans ON user_text = email COLLATE any_case", BY_EMAIL, SPELLING),
+    ("SELECT email FROM users JOIN strikes ON login = email::citext", "users = 'email'\nstrikes = 'login'", SPELLING),
+    ("SELECT b.user_id FROM bans b JOIN strikes ON ban_id = b.id", WITH_STRIKES, "only by ban_id"),
+    ("SELECT u.id FROM users u JOIN bans b ON b.user_id = u.id JOIN strikes ON ban_id = b.id", WITH_STRIKES, "only by ban_id"),
+    ("SELECT u.id FROM users u JOIN bans b ON b.user_id = u.id JOIN strikes s ON ban_id = b.id AND s.user_id = u.id", WITH_STRIKES, ""),
+    ("SELECT email FROM users JOIN bans ON user_text = email", BY_EMAIL, ""),
+    ("SELECT u.id::text FROM users u JOIN bans ON user_id = u.id", WITH_BANS, ""),
     ("SELECT number FROM users", "users = 'number'", ""),
     ("SELECT number FROM users JOIN bans ON user_number = number", "users = 'number'\nbans = 'user_number'", ""),
     (r#"SELECT ":odd {name} (\" FROM inner_view"#, BY_ID, ""),

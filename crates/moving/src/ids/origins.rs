@@ -11,6 +11,14 @@ pub(super) type Column = (u32, u32);
 /// The columns whose values an expression passes on. `None`: it computes its value.
 type Origins = Option<BTreeSet<Column>>;
 
+/// Two columns that a query compares with `=`.
+pub(super) struct Compared {
+    pub(super) columns: (Column, Column),
+    /// The OIDs of the operator and of its collation.
+    pub(super) operator: u32,
+    pub(super) collation: u32,
+}
+
 /// A query and those that it is a part of, outermost first.
 type Scope<'s> = [&'s Tree<'s>];
 
@@ -23,14 +31,14 @@ const CASTS: [u32; 2] = [1, 2];
 pub(super) struct Queries<'s> {
     /// By the OIDs of their views.
     views: &'s BTreeMap<u32, Tree<'s>>,
-    /// The OIDs of the operators `=`.
-    equalities: &'s [u32],
+    /// The operators `=`, by their OIDs.
+    equalities: &'s BTreeMap<u32, String>,
     /// The outputs that are being followed. A recursive query leads back to one of them.
     open: Vec<(&'s Tree<'s>, u32)>,
 }
 
 impl<'s> Queries<'s> {
-    pub(super) fn new(views: &'s BTreeMap<u32, Tree<'s>>, equalities: &'s [u32]) -> Self {
+    pub(super) fn new(views: &'s BTreeMap<u32, Tree<'s>>, equalities: &'s BTreeMap<u32, String>) -> Self {
         let open = Vec::new();
         Queries {
             views,
@@ -47,7 +55,7 @@ impl<'s> Queries<'s> {
     }
 
     /// All pairs of columns that a query compares with `=`.
-    pub(super) fn compared(&mut self) -> Vec<(Column, Column)> {
+    pub(super) fn compared(&mut self) -> Vec<Compared> {
         let mut pairs = Vec::new();
         for rule in self.views.values() {
             self.find_pairs(&[], None, rule, &mut pairs);
@@ -61,16 +69,18 @@ impl<'s> Queries<'s> {
         scope: &Scope<'s>,
         sublink: Option<&'s Tree<'s>>,
         node: &'s Tree<'s>,
-        pairs: &mut Vec<(Column, Column)>,
+        pairs: &mut Vec<Compared>,
     ) {
-        if node
-            .number("opno")
-            .is_some_and(|op| self.equalities.contains(&op))
-        {
+        if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
+            let collation = node.number("inputcollid").unwrap_or_default();
             let sides = node.list("args").map(|side| self.of(scope, sublink, side));
             if let [Some(left), Some(right)] = &sides.collect::<Vec<_>>()[..] {
                 for one in left {
-                    pairs.extend(right.iter().map(|other| (*one, *other)));
+                    pairs.extend(right.iter().map(|other| Compared {
+                        columns: (*one, *other),
+                        operator,
+                        collation,
+                    }));
                 }
             }
         }
