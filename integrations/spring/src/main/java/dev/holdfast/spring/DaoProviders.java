@@ -5,11 +5,13 @@ import java.util.List;
 import java.util.function.Supplier;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.authentication.AbstractAuthenticationProcessingFilter;
 import org.springframework.security.web.authentication.www.BasicAuthenticationFilter;
 
@@ -29,12 +31,20 @@ final class DaoProviders implements BeanPostProcessor {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof AbstractAuthenticationProcessingFilter
-        || bean instanceof BasicAuthenticationFilter) {
-      replaceIn(field(bean, "authenticationManager"));
+    if (bean instanceof SecurityFilterChain chain) {
+      // A filter that the application has made itself is shown only as a part of its chain.
+      chain.getFilters().forEach(this::replaceInFilter);
     }
+    replaceInFilter(bean instanceof FilterRegistrationBean<?> known ? known.getFilter() : bean);
     replaceIn(bean);
     return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
+  }
+
+  private void replaceInFilter(Object filter) {
+    if (filter instanceof AbstractAuthenticationProcessingFilter
+        || filter instanceof BasicAuthenticationFilter) {
+      replaceIn(field(filter, "authenticationManager"));
+    }
   }
 
   private void replaceIn(Object manager) {

@@ -69,7 +69,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   boolean checkIfAccount(UserDetails user, UsernamePasswordAuthenticationToken request) {
     return decide(
         () -> {
-          LoginRecord login = accountOf(user).orElse(null);
+          LoginRecord login = accountOf(user, request.getName()).orElse(null);
           if (login == null) {
             return Optional.of(false);
           }
@@ -123,7 +123,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
    * Anybody can sign up with the name of a user of another store. So a name that is not the
    * account's ID counts only together with the account's hash.
    */
-  private Optional<LoginRecord> accountOf(UserDetails user) {
+  private Optional<LoginRecord> accountOf(UserDetails user, String typed) {
     Logins logins = holdfast.logins().withAccount();
     Optional<LoginRecord> byId;
     try {
@@ -133,16 +133,15 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     }
     String hash = withoutEncoder(Objects.toString(user.getPassword(), ""));
     return byId.filter(login -> login.password().isPresent())
-        .or(
-            () ->
-                logins
-                    .find(user.getUsername())
-                    .filter(
-                        login ->
-                            login
-                                .password()
-                                .map(stored -> withoutEncoder(stored.factor().hash().text()))
-                                .equals(Optional.of(hash))));
+        .or(() -> logins.find(user.getUsername()).filter(login -> hasHash(login, hash)))
+        .or(() -> logins.find(typed).filter(login -> hasHash(login, hash)));
+  }
+
+  private static boolean hasHash(LoginRecord login, String hash) {
+    return login
+        .password()
+        .map(stored -> withoutEncoder(stored.factor().hash().text()))
+        .equals(Optional.of(hash));
   }
 
   /** Spring names the encoder in front of a hash, as in {@code {bcrypt}}. */

@@ -38,6 +38,7 @@ import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.WebAttributes;
+import org.springframework.security.web.authentication.UsernamePasswordAuthenticationFilter;
 
 /** The starter's checks in running applications that have more than the starter's provider. */
 class OwnBeansTest extends WithNode {
@@ -50,7 +51,8 @@ class OwnBeansTest extends WithNode {
     IN_THE_CHAIN,
     PROVIDER_BEAN_IN_THE_CHAIN,
     MANAGER_BEAN,
-    MANAGER_IN_THE_CHAIN
+    MANAGER_IN_THE_CHAIN,
+    OWN_FILTER
   }
 
   interface Wiring {
@@ -110,6 +112,14 @@ class OwnBeansTest extends WithNode {
       case PROVIDER_BEAN_IN_THE_CHAIN -> start(chain -> chain.authenticationProvider(dao), dao);
       case MANAGER_BEAN ->
           start(chain -> {}, new ProviderManager(dao), new TestingAuthenticationProvider());
+      case OWN_FILTER -> {
+        var filter = new UsernamePasswordAuthenticationFilter(new ProviderManager(dao));
+        filter.setAuthenticationSuccessHandler(
+            (request, response, login) -> response.getWriter().print(IN));
+        filter.setAuthenticationFailureHandler(
+            (request, response, why) -> response.getWriter().print(why.getClass().getSimpleName()));
+        start(chain -> chain.addFilterBefore(filter, UsernamePasswordAuthenticationFilter.class));
+      }
       case MANAGER_IN_THE_CHAIN -> {
         AuthenticationManager parent = new ProviderManager(dao);
         var first = List.<AuthenticationProvider>of(new TestingAuthenticationProvider());
@@ -158,6 +168,13 @@ class OwnBeansTest extends WithNode {
     assertEquals(WRONG, post("app@example.com", PASSWORD));
     assertEquals(IN, post("app@example.com", PASSWORD + "/code"));
     assertEquals(IN, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aPrincipalWithAnotherNameIsCheckedToo() throws Exception {
+    UserDetailsService users = typed -> user("customer-7", details(typed).getPassword());
+    start(chain -> chain.userDetailsService(users));
+    assertEquals(WRONG, post("app@example.com", PASSWORD));
   }
 
   @Test
