@@ -39,6 +39,25 @@ impl Place {
         self.named(DIRECTORY).await
     }
 
+    /// The ids of the clusters that were founded after this time.
+    ///
+    /// # Errors
+    /// If the place cannot be reached.
+    pub async fn founded_after(&self, time: Millis) -> Result<Vec<String>, BackupError> {
+        let mut later = Vec::new();
+        for id in self.founded().await? {
+            if self
+                .foundings(&id)
+                .await?
+                .iter()
+                .any(|founding| founding.time > time)
+            {
+                later.push(id);
+            }
+        }
+        Ok(later)
+    }
+
     /// The foundings for which this id is reserved. There are two only after a race.
     pub async fn foundings(&self, cluster_id: &str) -> Result<Vec<Founding>, BackupError> {
         let files = self.files(&format!("{DIRECTORY}{cluster_id}")).await?;

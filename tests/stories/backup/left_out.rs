@@ -320,7 +320,7 @@ async fn later_changes_of_credentials_are_named_and_can_be_repeated() {
         "ann revoked password_hash kim",
         "bob replaced password_hash jobs",
         "cem added totp owner",
-        "cem revoked totp kim",
+        "cem replaced totp kim",
         "dan codes_used recovery_codes",
     ];
     assert_eq!(new.named(), expected);
@@ -336,7 +336,12 @@ async fn later_changes_of_credentials_are_named_and_can_be_repeated() {
         assert!(!new.shows(&format!("credential list {account}"), id).await);
     }
     assert!(new.shows("credential list eve", &passwords[4]).await);
-    assert!(new.shows("account get bob", "credentials_outdated").await);
+    for account in ["bob", "cem"] {
+        assert!(
+            new.shows(&format!("account get {account}"), "credentials_outdated")
+                .await
+        );
+    }
 
     // The configuration lacks the root key of the last changes.
     let moment = format!(" --to-index {}", old.moment().await);
@@ -424,6 +429,14 @@ async fn recover_names_what_only_the_archive_has() {
 
     // A restore of the old cluster does not read the log of its successor.
     let path = old.place.path().display();
+    let founding = old
+        .place
+        .path()
+        .join(format!("founding-{}", new.cluster.cluster_id));
+    holdfast_tests::eventually("the successor uses the place", async || founding.exists()).await;
+    let of_old = format!(" --cluster {}", old.cluster.cluster_id);
+    let successor = format!("cluster {} ", new.cluster.cluster_id);
+    old.restore(&of_old).await.is_unsure(&successor);
     holdfast(&new.cluster, &format!("backup create {path}"))
         .await
         .json();
@@ -431,4 +444,25 @@ async fn recover_names_what_only_the_archive_has() {
         .restore(&format!(" --cluster {}", old.cluster.cluster_id))
         .await;
     again.is_unsure(&format!("cluster {} has later backups", new.cluster.cluster_id));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_that_waits_for_its_purge_comes_back_restricted() {
+    let mut old = Old::start().await;
+    old.run(&["account create --id ann"]).await;
+    let password = old.add("ann", "password-hash", &invented_hash("AAAA")).await;
+    let moment = format!(" --to-index {}", old.moment().await);
+    let revoke = format!("credential revoke ann {password}");
+    old.run(&["account restrict ann fraud", &revoke, "account delete ann"])
+        .await;
+    old.run(&["cluster forget --timeout 120s"]).await;
+    old.moment().await;
+    old.cluster.kill(1);
+
+    let mut new = old.restore(&moment).await;
+    new.repeat().await;
+    assert!(new.shows("account undelete ann", "SUSPENDED").await);
+    for code in ["fraud", "credentials_outdated"] {
+        assert!(new.shows("account get ann", code).await);
+    }
 }

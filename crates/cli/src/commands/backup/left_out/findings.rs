@@ -175,6 +175,7 @@ impl<'t> Compared<'t> {
                 change,
                 &format!("realms/{realm}/accounts/{account}"),
                 part.as_ref(),
+                self.restored.state() == AccountState::PendingDeletion,
             ),
             change,
             realm,
@@ -220,6 +221,12 @@ impl<'t> Compared<'t> {
         };
         let succeeds =
             |old: &Credential, new: &Credential| old.id == new.id || old.value.excludes(&new.value);
+        let is_added = |new: &&Credential| {
+            let mut olds = restored.iter();
+            !olds.any(|old| succeeds(old, new) || has_same_secret(old, new))
+        };
+        // A new phone is often added first, and the old one revoked afterwards.
+        let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
         let mut found = Vec::new();
         let mut name = |change, one: &Credential, used: Option<Millis>| {
             let subjects = [Subject::Credential(one.id), Subject::Credentials, Subject::Merge];
@@ -242,17 +249,12 @@ impl<'t> Compared<'t> {
             {
                 Some(None) => {}
                 Some(used) => name(Change::CodesUsed, old, used)?,
-                None if last.iter().any(|new| succeeds(old, new)) => name(Change::Replaced, old, None)?,
+                None if is_replaced(old) => name(Change::Replaced, old, None)?,
                 None => name(Change::Revoked, old, None)?,
             }
         }
-        for new in last.iter().filter(|_| !self.is_merged()) {
-            if !restored
-                .iter()
-                .any(|old| succeeds(old, new) || has_same_secret(old, new))
-            {
-                name(Change::Added, new, None)?;
-            }
+        for new in last.iter().filter(|new| !self.is_merged() && is_added(new)) {
+            name(Change::Added, new, None)?;
         }
         Ok(found)
     }
@@ -281,10 +283,15 @@ fn part_of(credential: &Credential) -> Part {
 }
 
 /// The commands that make the account as safe as it was. A new secret cannot be repeated, and an
-/// account without its second factor is easier to enter, so that account is restricted.
-fn repeat(change: Change, name: &str, part: Option<&Part>) -> String {
+/// account without its second factor is easier to enter, so that account is restricted. An account
+/// that waits for its purge may come back. It takes only restrictions, and only with its etag.
+fn repeat(change: Change, name: &str, part: Option<&Part>, awaits_purge: bool) -> String {
     let name = quoted(name);
-    let restrict = |code: &str| format!("holdfast account restrict {name} {}", quoted(code));
+    let etag = match awaits_purge {
+        true => format!(r#" --etag "$(holdfast account get {name} --output json | jq -r .account.etag)""#),
+        false => String::new(),
+    };
+    let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", quoted(code));
     match (change, part) {
         (_, Some(Part::Restriction { code, until, case })) => {
             let until = until.iter().map(|time| format!(" --until {time}"));
@@ -294,14 +301,14 @@ fn repeat(change: Change, name: &str, part: Option<&Part>) -> String {
                 .fold(restrict(code), |command, more| command + &more)
         }
         (Change::Added, _) => String::new(),
-        (_, Some(Part::Credential { credential, .. })) => {
+        (_, Some(Part::Credential { credential, .. })) if !awaits_purge => {
             let revoke = format!("holdfast credential revoke {name} {credential}");
             match change {
                 Change::Replaced => format!("{} && {revoke}", restrict(OUTDATED)),
                 _ => revoke,
             }
         }
-        (_, None) => restrict(OUTDATED),
+        _ => restrict(OUTDATED),
     }
 }
 

@@ -48,6 +48,7 @@ impl<'a> Log<'a> {
             unknown: Vec::new(),
         };
         let (mut is_archived, mut others) = (false, BTreeSet::new());
+        let mut successors = BTreeSet::new();
         for (number, place) in archives.places.iter().enumerate() {
             let files = LogArchive::new(place, &archives.cluster_id).files().await;
             for file in log.unless_lost(files)?.unwrap_or_default() {
@@ -65,18 +66,26 @@ impl<'a> Log<'a> {
                     others.insert(manifest.cluster_id);
                 }
             }
+            // A successor serves for hours before its first backup is complete.
+            let founded = place.founded_after(log.time()).await;
+            successors.extend(log.unless_lost(founded)?.unwrap_or_default());
         }
         log.files.sort();
         if !is_archived && log.files.is_empty() {
             log.unknown
                 .push("no archived log continues this state".to_owned());
         }
-        others.retain(|id| *id != archives.cluster_id && !archives.ignored.contains(id));
-        log.unknown.extend(others.iter().map(|id| {
-            format!(
-                "cluster {id} has later backups; if it has served the same people, its changes are not listed"
-            )
-        }));
+        for id in others.union(&successors) {
+            let sign = match others.contains(id) {
+                true => "has later backups",
+                false => "was founded later",
+            };
+            if *id != archives.cluster_id && !archives.ignored.contains(id) {
+                log.unknown.push(format!(
+                    "cluster {id} {sign}; if it has served the same people, its changes are not listed"
+                ));
+            }
+        }
         Ok(log)
     }
 
