@@ -17,7 +17,9 @@ use prost::Message;
 use serde_json::json;
 use tonic::Status;
 
-use self::stalling::{stall_grpc_uploads, stall_json_uploads, unread_grpc_answers, unread_json_answers};
+use self::stalling::{
+    stall_grpc_uploads, stall_heads, stall_json_uploads, unread_grpc_answers, unread_json_answers,
+};
 
 /// The limit for the budget of 256 MiB that the nodes of all stories have.
 const RESIDENT_MIB_MAX: u64 = 384;
@@ -163,6 +165,15 @@ async fn stalled_uploads_in_json() {
     fill(&cluster).await;
     let _stalled = stall_json_uploads(&cluster.client_address(1), GET_ITEMS).await;
     assert_serves_within_budget(&cluster, 1, "uploads in JSON").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_heads() {
+    let cluster = Cluster::single().await;
+    fill(&cluster).await;
+    let _of_clients = stall_heads(&cluster.client_address(1)).await;
+    let _of_observers = stall_heads(&cluster.metrics_address(1)).await;
+    assert_serves_within_budget(&cluster, 1, "heads in HTTP/1").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

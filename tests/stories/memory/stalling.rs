@@ -187,3 +187,12 @@ pub(super) async fn unread_json_answers(address: &str, method: &str, request: &s
     assert!(succeeded.contains(&true), "the node has refused all calls");
     sockets
 }
+
+/// Requests in HTTP/1 whose heads never end.
+pub(super) async fn stall_heads(address: &str) -> Vec<TcpStream> {
+    let head = format!("POST / HTTP/1.1\r\ncookie: {}", "a".repeat(400_000));
+    let mut sockets = connect(address, CALLS).await;
+    let sent = sockets.iter_mut().map(|socket| socket.write_all(head.as_bytes()));
+    within_limit(join_all(sent)).await;
+    sockets
+}

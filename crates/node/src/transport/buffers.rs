@@ -9,6 +9,7 @@
 //! The ports share no pool, so clients cannot take the memory of operators or of Raft.
 
 mod arriving;
+mod heads;
 mod holder;
 mod leaving;
 mod pool;
@@ -81,6 +82,7 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let buffers = buffers_of(request.extensions()).clone();
+        buffers.heads.taken();
         let bytes_max = self.message_bytes_max;
         let protocol = if bytes_max.is_none() || is_served_as_grpc(&request) {
             Protocol::Grpc

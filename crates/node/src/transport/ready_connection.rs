@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use axum::extract::connect_info;
 use axum::serve::IncomingStream;
@@ -68,6 +68,13 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
 
 impl ReadyConnection {
+    fn buffers(&self) -> &Buffers {
+        match self {
+            ReadyConnection::Plain(connection) => &connection.buffers,
+            ReadyConnection::Encrypted(encrypted) => &encrypted.stream.get_ref().0.buffers,
+        }
+    }
+
     fn io(&mut self) -> io::Result<Pin<&mut dyn Io>> {
         match self {
             ReadyConnection::Plain(connection) => Ok(Pin::new(connection)),
@@ -85,7 +92,9 @@ impl AsyncRead for ReadyConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io()?.take(READ_BYTES_MAX)).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.io()?.take(READ_BYTES_MAX)).poll_read(context, buffer))?;
+        Poll::Ready(self.buffers().heads.read(&buffer.filled()[before..]))
     }
 }
 

@@ -94,6 +94,7 @@ impl Arriving {
     }
 
     fn receive(&mut self, data: &[u8], context: &Context<'_>) -> bool {
+        self.buffers.heads.taken();
         self.messages.read(data);
         if let Some(holder) = &self.holder {
             holder.moved(data.len());

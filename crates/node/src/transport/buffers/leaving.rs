@@ -34,6 +34,7 @@ pub(in crate::transport) fn counted(
     buffers: &Arc<Buffers>,
     protocol: Protocol,
 ) -> Response<Body> {
+    buffers.heads.taken();
     if response.body().is_end_stream() {
         return response;
     }

@@ -22,6 +22,7 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::heads::Heads;
 use super::holder::{Holder, Size};
 use crate::metric_definitions::BUFFERS_FULL_TOTAL;
 
@@ -55,6 +56,7 @@ impl Pool {
     pub(in crate::transport) fn connect(self: &Arc<Self>) -> Arc<Buffers> {
         let buffers = Arc::new(Buffers {
             pool: self.clone(),
+            heads: Heads::default(),
             holders: Members::new(),
             is_closed: AtomicBool::new(false),
             task: AtomicWaker::new(),
@@ -176,6 +178,7 @@ impl Pool {
 /// The requests and answers of one connection.
 pub(in crate::transport) struct Buffers {
     pub(super) pool: Arc<Pool>,
+    pub(in crate::transport) heads: Heads,
     holders: Members<Holder>,
     is_closed: AtomicBool,
     task: AtomicWaker,
