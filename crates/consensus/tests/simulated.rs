@@ -109,6 +109,8 @@ async fn write(
                 indexes.push(committed.index);
                 break;
             }
+            // A leader without a quorum refuses at once, and simulated time must pass.
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
     indexes
