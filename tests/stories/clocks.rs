@@ -186,7 +186,13 @@ async fn true_times_are_restored_after_a_start_with_wrong_clocks() {
     world.restart_with(40 * DAY_S).await;
     world.stay_wrong("40 days").await;
     assert!(!world.has("old").await);
+    world
+        .succeeds("item put ann sessions brief --json 1 --ttl 8s")
+        .await;
     note(&world, "during").await;
+    world.succeeds("account create --id cem").await;
+    world.succeeds("account delete cem").await;
+    sleep(Duration::from_secs(4)).await;
     world.correct_clocks().await;
     note(&world, "after").await;
     let last = note(&world, "last").await;
@@ -206,6 +212,8 @@ async fn true_times_are_restored_after_a_start_with_wrong_clocks() {
         backup(&world.cluster, &restore).await.json();
         new.spawn(1);
         new.leader().await;
+        let brief = cli::run(&new, &["item", "get", "ann", "sessions", "brief"]).await;
+        assert_eq!(brief.code, Some(3), "{}{}", brief.stdout, brief.stderr);
         let mut found = Vec::new();
         for id in ["before", "during", "after", "last"] {
             let read = cli::run(&new, &["account", "get", id]).await;
@@ -213,4 +221,30 @@ async fn true_times_are_restored_after_a_start_with_wrong_clocks() {
         }
         assert_eq!(found, ["before", "during", "after"][..count]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_from_the_wrong_time_serves_an_undo() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().to_str().unwrap();
+    let mut world = World::new(String::new()).await;
+    for id in world.cluster.founders() {
+        let path = world.cluster.config_path(id);
+        let section = format!("\n[backup]\nplace = \"{place}\"\nlog_interval_seconds = 1\n");
+        fs::write(&path, fs::read_to_string(&path).unwrap() + &section).unwrap();
+    }
+    world.restart_with(40 * DAY_S).await;
+    archived(&world.cluster, place, 0).await;
+    world.correct_clocks().await;
+    sleep(Duration::from_secs(2)).await;
+    let since = Timestamp::from(SystemTime::now());
+    world
+        .succeeds("account update ann --display-name Wrong --actor job")
+        .await;
+    world
+        .succeeds(&format!(
+            "undo {place} --by-actor job --since {since} --accept-no-feed sessions --apply"
+        ))
+        .await;
+    assert!(!world.succeeds("account get ann").await.contains("Wrong"));
 }

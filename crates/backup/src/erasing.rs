@@ -9,6 +9,7 @@
 //! The rows of items and the text in the logs are left to the new cluster. It is asked for a pass,
 //! which begins when it starts.
 
+mod clock;
 mod contests;
 mod fates;
 mod in_realm;
@@ -19,7 +20,6 @@ mod withdrawals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
@@ -28,8 +28,8 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Correction,
-    Deletion, Erasure, Feature, Millis, Realm, RealmNumber, Stamp,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Bucket, Deletion, Erasure,
+    Feature, Millis, Realm, RealmNumber,
 };
 
 use self::fates::{Fates, name_of, subjects};
@@ -125,6 +125,7 @@ impl Erasing<'_> {
     }
 
     async fn apply_all(&self, state: &mut Amending) -> Result<Repeated, Failed> {
+        self.leave_a_wrong_time(state).await?;
         let (then, mut repeated) = (state.state().stamp.millis(), Repeated::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
         if let Some(level) = self.feature().map(Feature::level) {
@@ -182,35 +183,6 @@ impl Erasing<'_> {
         state.apply(Body::Mutate(stages.mutation()), then).await?;
         self.audit(state).await?;
         Ok(repeated)
-    }
-
-    /// The latest time that a right clock can show.
-    fn latest(&self) -> Millis {
-        self.now.plus(CLOCK_SKEW_MS_MAX)
-    }
-
-    /// The present for a time from a wrong future, which must not move the log clock there.
-    fn believed(&self, time: Millis) -> Millis {
-        if time > self.latest() { self.now } else { time }
-    }
-
-    /// Begins a new era if the ledger has stamps that the new cluster's clock would not pass. Its
-    /// own entries must sort after those that it has repeated.
-    async fn rise_above_the_ledger(&self, state: &mut Amending) -> Result<(), Failed> {
-        let own = state.state().stamp;
-        let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
-        let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest())) else {
-            return Ok(());
-        };
-        let (time, level) = (own.millis(), Feature::ClockCorrection.level());
-        state.apply(Body::RaiseFeatureLevel { level }, time).await?;
-        let correction = Correction {
-            from: own,
-            by_ms: 0,
-            next: Stamp::in_era((newest.era() + 1).min(Stamp::ERA_MAX), time),
-        };
-        let body = schema::clock::read(&*state.view())?.set_clock(correction, Millis(u64::MAX));
-        Ok(state.apply(body, time).await?)
     }
 
     /// The newest feature that the changes need. A cluster has had those of its entries.

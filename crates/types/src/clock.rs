@@ -121,8 +121,8 @@ impl Corrections {
     pub fn end_of(&self, row: Stamp, end: Millis) -> Millis {
         let error_ms = row.millis().0 - self.time_of(row).0;
         let near = row.millis().minus(error_ms / 2);
-        match self.0.iter().find(|one| one.covers(row)) {
-            Some(one) if end >= one.from.millis().min(near) => end.minus(error_ms),
+        match self.first_of(row) {
+            Some((one, _)) if end >= one.from.millis().min(near) => end.minus(error_ms),
             _ => end,
         }
     }
@@ -130,7 +130,19 @@ impl Corrections {
     /// Whether the log clock was ahead at this stamp, and the leader did not doubt it: an operator
     /// had confirmed the time, or the leader ran an earlier release.
     pub fn was_believed(&self, stamp: Stamp) -> bool {
-        self.0.iter().any(|one| one.covers(stamp) && stamp <= one.from)
+        self.first_of(stamp).is_some_and(|(one, stamp)| stamp <= one.from)
+    }
+
+    /// The first correction that changes the time of a stamp, and the stamp in its era. A restore
+    /// may have begun that era without changing the time.
+    fn first_of(&self, mut stamp: Stamp) -> Option<(&Correction, Stamp)> {
+        for one in &self.0 {
+            if one.by_ms > 0 && one.covers(stamp) {
+                return Some((one, stamp));
+            }
+            stamp = stamp.max(Stamp::in_era(one.next.era(), stamp.millis()));
+        }
+        None
     }
 
     /// The earliest stamp that a change at this true time can have.
@@ -205,6 +217,19 @@ mod tests {
             [Millis(900); 2],
             "only the second was counted from the wrong time"
         );
+    }
+
+    #[test]
+    fn a_restore_may_begin_an_era_within_the_error() {
+        let step = |era, by_ms: u64| Correction {
+            from: Stamp::in_era(era, Millis(5_300)),
+            by_ms,
+            next: Stamp::in_era(era + 1, Millis(5_300 - by_ms)),
+        };
+        let corrections = Corrections(vec![step(0, 0), step(1, 5_000)]);
+        let row = Stamp::first_of(Millis(5_200));
+        assert!(corrections.was_believed(row) && !corrections.was_believed(Stamp::first_of(Millis(100))));
+        assert_eq!(corrections.end_of(row, Millis(5_260)), Millis(260));
     }
 
     #[test]

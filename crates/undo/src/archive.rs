@@ -56,7 +56,7 @@ impl Archive {
         time: Option<Millis>,
     ) -> Result<Self, Error> {
         let (id, present) = present(cluster).await?;
-        let manifest = choose(&backups.place, &id, time).await?;
+        let manifest = choose(&backups, &id, time).await?;
         let mut archive = Archive {
             reader: Reader::new(&backups.place, &manifest, &backups.keys)?,
             log: await_log(&backups, &manifest, present.index).await?,
@@ -178,7 +178,8 @@ async fn present(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error>
     }
 }
 
-async fn choose(place: &Place, cluster: &str, time: Option<Millis>) -> Result<Manifest, Error> {
+async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Result<Manifest, Error> {
+    let place = &backups.place;
     let listed = place
         .list()
         .await?
@@ -207,8 +208,19 @@ async fn choose(place: &Place, cluster: &str, time: Option<Millis>) -> Result<Ma
         "that time is before the oldest backup, which has the state of {}",
         oldest.shard()?.log_time
     );
+    let mut moment = Moment::Time(time);
+    if !own.iter().any(|one| one.is_until(moment)) {
+        // A backup from a time that was set back shows the wrong one.
+        moment = match LogArchive::new(place, cluster)
+            .moment_at(time, &backups.keys)
+            .await
+        {
+            Err(BackupError::LogEnds { index, .. }) => Moment::Index(index),
+            found => found?,
+        };
+    }
     own.into_iter()
-        .rfind(|one| one.is_until(Moment::Time(time)))
+        .rfind(|one| one.is_until(moment))
         .ok_or(Error::NotCovered(why))
 }
 

@@ -185,7 +185,9 @@ impl<'s> Situation<'s> {
         let mut record = self.record.clone();
         let from = match record.value.unconfirmed_ms {
             0 => self.shard.node.steady_time.apart_since(self.log).1,
-            _ => Stamp(record.value.since_stamp),
+            // A restore may have begun an era since.
+            _ => Stamp(record.value.since_stamp)
+                .max(Stamp::in_era(era, Stamp(record.value.since_stamp).millis())),
         };
         let next = Stamp::in_era(era + 1, wall);
         // The rest of the leap may be an outage, or a smaller error.

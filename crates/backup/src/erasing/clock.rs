@@ -1,0 +1,67 @@
+//! The log clock of a restored state, if the clocks of its cluster were ahead.
+
+use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
+use holdfast_consensus::Amending;
+use holdfast_machine::Body;
+use holdfast_storage::schema::{self, Record, clock::Clock};
+use holdfast_types::{Correction, Feature, Millis, Stamp};
+
+use super::{Erasing, Failed};
+
+impl Erasing<'_> {
+    /// The latest time that a right clock can show.
+    fn latest(&self) -> Millis {
+        self.now.plus(CLOCK_SKEW_MS_MAX)
+    }
+
+    /// The present for a time from a wrong future, which must not move the log clock there.
+    pub(super) fn believed(&self, time: Millis) -> Millis {
+        if time > self.latest() { self.now } else { time }
+    }
+
+    /// Takes back an unconfirmed leap that has led the state into the future. The new cluster would
+    /// only set its time back to the present, and so revive sessions that have ended since.
+    pub(super) async fn leave_a_wrong_time(&self, state: &mut Amending) -> Result<(), Failed> {
+        let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
+        let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
+        let time = own.millis().minus(by_ms);
+        if own.millis() <= self.latest() || time > self.latest() || own.era() == Stamp::ERA_MAX {
+            return Ok(());
+        }
+        record.value.confirm();
+        let correction = Correction {
+            from: since.max(Stamp::in_era(own.era(), since.millis())),
+            by_ms,
+            next: Stamp::in_era(own.era() + 1, time),
+        };
+        set_clock(state, record, correction).await
+    }
+
+    /// Begins a new era if the ledger has stamps that the new cluster's clock would not pass. Its
+    /// own entries must sort after those that it has repeated.
+    pub(super) async fn rise_above_the_ledger(&self, state: &mut Amending) -> Result<(), Failed> {
+        let own = state.state().stamp;
+        let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
+        let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest())) else {
+            return Ok(());
+        };
+        let correction = Correction {
+            from: own,
+            by_ms: 0,
+            next: Stamp::in_era((newest.era() + 1).min(Stamp::ERA_MAX), own.millis()),
+        };
+        let record = schema::clock::read(&*state.view())?;
+        set_clock(state, record, correction).await
+    }
+}
+
+async fn set_clock(
+    state: &mut Amending,
+    record: Record<Clock>,
+    correction: Correction,
+) -> Result<(), Failed> {
+    let (time, level) = (correction.next.millis(), Feature::ClockCorrection.level());
+    state.apply(Body::RaiseFeatureLevel { level }, time).await?;
+    let body = record.set_clock(correction, Millis(u64::MAX));
+    Ok(state.apply(body, time).await?)
+}
