@@ -2,12 +2,10 @@
 //! although the queue is empty.
 //!
 //! The values cannot show that, because two columns of integers may have the same ones. So the
-//! evidence is the view's query and the foreign keys. For each table, the first of these decides:
-//!
-//! 1. The view selects a column of it as the ID.
-//! 2. The view compares a column of it with the ID, directly or through other columns.
-//! 3. Foreign keys lead from a column of it to such a column, and the view joins it by no other.
-//! 4. The listed column is tied in these ways to a column that does not have the ID.
+//! evidence is the view's query. Wherever it reads a table, it must select the listed column as the
+//! ID, or require that column to equal the ID, directly or through other columns. A change of a row
+//! can then change only the user that is queued. Foreign keys are the evidence for a table that
+//! only a function reads.
 //!
 //! Triggers queue a value as text. If the view's ID is text too, equal values must have one
 //! spelling: `'007'` equals `7` as a number, and `Ann` equals `ann` as `citext`.
@@ -20,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, Compared, Queries};
+use self::origins::{Column, Found, Queries, Read, Source};
 use self::tree::Tree;
 use crate::catalog::{self, Named, Schema};
 use crate::settings::Settings;
@@ -46,7 +44,7 @@ impl Verdict {
         let views: Option<BTreeMap<_, _>> = views.collect();
         let views = views.ok_or_else(|| Error::invalid("the stored query of the view cannot be read"))?;
         let mut queries = Queries::new(&views, &schema.equalities);
-        let Some(origins) = queries.of_column((schema.view, id_at as u32 + 1)) else {
+        let Some(origins) = queries.of_view(schema.view, id_at as u32 + 1) else {
             let fault = "the view computes its ID, so the triggers would queue other IDs; select the column \
                          that [tables] names";
             return Ok(Verdict {
@@ -54,7 +52,7 @@ impl Verdict {
                 ..Verdict::default()
             });
         };
-        let evidence = Evidence::new(&schema, &origins, &queries.compared());
+        let evidence = Evidence::new(&schema, &origins, &queries.search());
         let mut verdict = Verdict::default();
         let listed: BTreeSet<&Named> = schema.columns.values().filter(|one| one.is_listed).collect();
         for column in listed {
@@ -95,19 +93,25 @@ struct Evidence<'s> {
     referring: BTreeSet<&'s Named>,
     /// Those of them that have the ID's spelling.
     exact: BTreeSet<&'s Named>,
-    /// The columns that the view compares with those of another table.
-    joined: BTreeSet<&'s Named>,
+    /// The listed columns of the tables that the view reads.
+    read: BTreeSet<&'s Named>,
+    /// Those of them that need not equal the ID, in some place.
+    free: BTreeSet<&'s Named>,
     ties: Vec<(&'s Named, &'s Named)>,
 }
 
 impl<'s> Evidence<'s> {
-    fn new(schema: &'s Schema, origins: &BTreeSet<Column>, comparisons: &[Compared]) -> Self {
+    fn new(schema: &'s Schema, origins: &BTreeSet<Read>, found: &Found<'_>) -> Self {
         let named = |(one, other): &(Column, Column)| schema.columns.get(one).zip(schema.columns.get(other));
-        let selected: BTreeSet<&Named> = origins.iter().filter_map(|one| schema.columns.get(one)).collect();
-        let mut ties: Vec<_> = comparisons.iter().filter_map(|one| named(&one.columns)).collect();
+        let of_reads = |(one, other): &(Read, Read)| named(&one.column.zip(other.column)?);
+        let selected = origins.iter().filter_map(|one| schema.columns.get(&one.column?));
+        let selected: BTreeSet<&Named> = selected.collect();
+        let mut ties: Vec<_> = found
+            .compared
+            .iter()
+            .filter_map(|one| of_reads(&one.reads))
+            .collect();
         let compared = tied(selected.clone(), &ties);
-        let joins = ties.iter().filter(|(one, other)| one.table != other.table);
-        let joined = joins.flat_map(|(one, other)| [*one, *other]).collect();
         let keys: Vec<_> = schema.foreign_keys.iter().filter_map(named).collect();
         ties.extend(&keys);
 
@@ -115,9 +119,9 @@ impl<'s> Evidence<'s> {
             let is_native = ["integer", "uuid"].contains(&kind) && one.kind == kind && other.kind == kind;
             !schema.has_text_id || kind == "text" || is_native
         };
-        let exact_comparisons = comparisons.iter().filter_map(|one| {
+        let exact_comparisons = found.compared.iter().filter_map(|one| {
             let is_loose = schema.has_text_id && schema.loose_collations.contains(&one.collation);
-            named(&one.columns)
+            of_reads(&one.reads)
                 .filter(|pair| !is_loose && keeps_spelling(&schema.equalities[&one.operator], *pair))
         });
         // A foreign key compares in the way of the column that it refers to.
@@ -126,12 +130,14 @@ impl<'s> Evidence<'s> {
             .copied()
             .filter(|pair| keeps_spelling(&pair.1.kind, *pair));
         let exact_ties: Vec<_> = exact_comparisons.chain(exact_keys).collect();
+        let (read, free) = read_and_free(schema, origins, found);
         Evidence {
             referring: tied(selected.clone(), &ties),
             exact: tied(selected.clone(), &exact_ties),
             selected,
             compared,
-            joined,
+            read,
+            free,
             ties,
         }
     }
@@ -146,15 +152,16 @@ impl<'s> Evidence<'s> {
         if let Some(id) = in_table(&self.selected).iter().find(|id| *id != name) {
             return Some(format!("the view's ID is {table}.{id}"));
         }
-        let (mut right, joined) = (in_table(&self.compared), in_table(&self.joined));
-        if right.is_empty() && joined.is_empty() {
+        let mut right = in_table(&self.compared);
+        // A foreign key may name another user, such as the moderator who has issued a ban.
+        if right.is_empty() && !self.read.contains(column) {
             right = in_table(&self.referring);
         }
-        if right.contains(name) {
+        if right.contains(name) && !self.free.contains(column) {
             let why = "it can equal the view's ID with another spelling; compare both as text in the view";
             return (!self.exact.contains(column)).then(|| why.to_owned());
         }
-        if !right.is_empty() {
+        if !right.is_empty() && !right.contains(name) {
             return Some(format!(
                 "another column refers to the user: {}",
                 right.join(" or ")
@@ -168,16 +175,67 @@ impl<'s> Evidence<'s> {
                 other.table, other.name
             ));
         }
-        // A foreign key may name another user, such as the moderator who has issued a ban.
-        (!joined.is_empty()).then(|| {
-            let joined = joined.join(" and ");
-            format!("the view joins that table only by {joined}; let it also compare {name} with the ID")
-        })
+        let why = "the view also reads rows in which that is not the user's ID; let each join with that table \
+                   require it, without OR";
+        self.free.contains(column).then(|| why.to_owned())
     }
 }
 
+/// See [`Evidence::read`] and [`Evidence::free`].
+fn read_and_free<'s>(
+    schema: &'s Schema,
+    origins: &BTreeSet<Read>,
+    found: &Found<'_>,
+) -> (BTreeSet<&'s Named>, BTreeSet<&'s Named>) {
+    let required = found.compared.iter().filter(|one| one.is_required);
+    let (required, through): (Vec<_>, Vec<_>) = required
+        .map(|one| one.reads)
+        .partition(|(one, other)| one.column.is_some() && other.column.is_some());
+    let bound = tied(origins.clone(), &required);
+    // A view or a query of `WITH` has one set of items, however often it is named. So each naming
+    // must be bound, if one is.
+    let passed = through
+        .iter()
+        .flat_map(|(one, other)| [(one, other), (other, one)]);
+    let passed = passed.filter(|(_, other)| other.column.is_some() && bound.contains(other));
+    let items: BTreeSet<usize> = passed
+        .map(|(one, _)| one)
+        .chain(origins)
+        .map(|one| one.item)
+        .collect();
+    let is_inner = |source: &Source<'_>| match source {
+        Source::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
+        Source::With(..) => true,
+    };
+    let inner = found.items.iter().filter(|(_, source)| is_inner(source));
+    let (bound_inner, free_inner): (Vec<_>, Vec<_>) = inner.partition(|(item, _)| items.contains(*item));
+    let is_mixed = free_inner
+        .iter()
+        .any(|(_, one)| bound_inner.iter().any(|(_, other)| one == other));
+
+    let (mut read, mut free) = (BTreeSet::new(), BTreeSet::new());
+    for (column, named) in schema.columns.iter().filter(|(_, named)| named.is_listed) {
+        for (&item, _) in found
+            .items
+            .iter()
+            .filter(|(_, source)| **source == Source::Relation(column.0))
+        {
+            read.insert(named);
+            if is_mixed
+                || !bound.contains(&Read {
+                    item,
+                    column: Some(*column),
+                })
+            {
+                free.insert(named);
+            }
+        }
+    }
+    (read, free)
+}
+
 /// These columns, and all that the ties lead to.
-fn tied<'n>(mut all: BTreeSet<&'n Named>, ties: &[(&'n Named, &'n Named)]) -> BTreeSet<&'n Named> {
+fn tied<T: Ord + Copy>(mut all: BTreeSet<T>, ties: &[(T, T)]) -> BTreeSet<T> {
     while let Some((one, other)) = ties
         .iter()
         .find(|(one, other)| all.contains(one) != all.contains(other))

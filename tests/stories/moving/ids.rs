@@ -22,13 +22,14 @@ const WITH_BANS: &str = "users = 'id'\nbans = 'user_id'";
 const BY_NUMBER: &str = "users = 'number'\nbans = 'user_id'";
 const OTHER_ID: &str = "the view's ID is users.number";
 const OTHER_KEY: &str = "it refers to users.id, which is not the view's ID";
+const OTHER_ROWS: &str = "also reads rows in which that is not the user's ID";
 const SPELLING: &str = "with another spelling";
 const BY_EMAIL: &str = "users = 'email'\nbans = 'user_text'";
 const WITH_STRIKES: &str = "users = 'id'\nbans = 'user_id'\nstrikes = 'user_id'";
 
 /// A view, its `[tables]`, and why `setup` refuses them. Empty: it does not.
 #[rustfmt::skip]
-const SET_UPS: [(&str, &str, &str); 37] = [
+const SET_UPS: [(&str, &str, &str); 44] = [
     ("SELECT public_id FROM users", BY_ID, "the view's ID is users.public_id"),
     ("SELECT number FROM users", BY_ID, OTHER_ID),
     ("SELECT id FROM inner_view", BY_ID, OTHER_ID),
@@ -46,9 +47,16 @@ const SET_UPS: [(&str, &str, &str); 37] = [
     ("SELECT email FROM users JOIN bans ON user_text::uuid = email::uuid", BY_EMAIL, SPELLING),
     ("SELECT email FROM users JOIN bans ON user_text = email COLLATE any_case", BY_EMAIL, SPELLING),
     ("SELECT email FROM users JOIN strikes ON login = email::citext", "users = 'email'\nstrikes = 'login'", SPELLING),
-    ("SELECT b.user_id FROM bans b JOIN strikes ON ban_id = b.id", WITH_STRIKES, "only by ban_id"),
-    ("SELECT u.id FROM users u JOIN bans b ON b.user_id = u.id JOIN strikes ON ban_id = b.id", WITH_STRIKES, "only by ban_id"),
+    ("SELECT b.user_id FROM bans b JOIN strikes ON ban_id = b.id", WITH_STRIKES, OTHER_ROWS),
+    ("SELECT u.id FROM users u JOIN bans b ON b.user_id = u.id JOIN strikes ON ban_id = b.id", WITH_STRIKES, OTHER_ROWS),
     ("SELECT u.id FROM users u JOIN bans b ON b.user_id = u.id JOIN strikes s ON ban_id = b.id AND s.user_id = u.id", WITH_STRIKES, ""),
+    ("SELECT u.id FROM users u JOIN bans ON user_id = u.id OR user_text = email", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u JOIN bans ON lower(user_text) = lower(email)", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u JOIN bans ON coalesce(user_id, u.id) = u.id", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u JOIN bans a ON a.user_id = u.id JOIN bans b ON b.user_text = email", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u JOIN bans ON user_number = u.id JOIN users m ON m.id = user_id", WITH_BANS, OTHER_ROWS),
+    ("WITH s AS (TABLE bans) SELECT u.id FROM users u JOIN s a ON a.user_id = u.id JOIN s b ON b.user_text = email", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users u WHERE banned OR EXISTS (SELECT FROM bans WHERE user_id = u.id AND id > 0)", WITH_BANS, ""),
     ("SELECT email FROM users JOIN bans ON user_text = email", BY_EMAIL, ""),
     ("SELECT u.id::text FROM users u JOIN bans ON user_id = u.id", WITH_BANS, ""),
     ("SELECT number FROM users", "users = 'number'", ""),
@@ -154,8 +162,11 @@ async fn a_queued_id_that_the_view_cannot_have_stops_the_switch() {
     let Some(site) = open("a_queued_id_that_the_view_cannot_have_stops_the_switch").await else {
         return;
     };
-    let view = "SELECT id, (SELECT 'banned' FROM bans WHERE user_text = 'user/' || u.id) AS restrictions
-                FROM users u";
+    site.sql(
+        "CREATE FUNCTION ban_of(who bigint) RETURNS text LANGUAGE sql
+         AS $$ SELECT 'banned' FROM public.bans WHERE user_text = 'user/' || who $$",
+    );
+    let view = "SELECT id, ban_of(id) AS restrictions FROM users";
     arrange(&site, view, "users = 'id'\nbans = 'user_text'");
     site.expect("check", 0, "neither the view nor a foreign key shows")
         .await;

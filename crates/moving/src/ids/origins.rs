@@ -8,15 +8,53 @@ use super::tree::Tree;
 /// The OID of a table or a view, and the number of its column.
 pub(super) type Column = (u32, u32);
 
-/// The columns whose values an expression passes on. `None`: it computes its value.
-type Origins = Option<BTreeSet<Column>>;
+/// A column, where an item of `FROM` reads it. A query can read one table several times.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Read {
+    /// Tells the items apart.
+    pub(super) item: usize,
+    /// `None`: the item is a view, or a query of `WITH`.
+    pub(super) column: Option<Column>,
+}
+
+/// What an expression passes on. `None`: it computes its value.
+type Origins = Option<BTreeSet<Read>>;
 
 /// Two columns that a query compares with `=`.
 pub(super) struct Compared {
-    pub(super) columns: (Column, Column),
+    pub(super) reads: (Read, Read),
     /// The OIDs of the operator and of its collation.
     pub(super) operator: u32,
     pub(super) collation: u32,
+    /// Whether each row must pass it. It need not if it stands beside `OR`.
+    pub(super) is_required: bool,
+}
+
+/// What an item of `FROM` names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source<'s> {
+    /// A table or a view.
+    Relation(u32),
+    /// A query of `WITH` in this view.
+    With(u32, &'s str),
+}
+
+/// What the queries have.
+#[derive(Default)]
+pub(super) struct Found<'s> {
+    pub(super) compared: Vec<Compared>,
+    /// By [`Read::item`].
+    pub(super) items: BTreeMap<usize, Source<'s>>,
+}
+
+/// Where a node stands.
+#[derive(Clone, Copy)]
+struct Around<'s> {
+    view: u32,
+    /// The subquery of the nearest `IN`.
+    sublink: Option<&'s Tree<'s>>,
+    /// See [`Compared::is_required`].
+    is_required: bool,
 }
 
 /// A query and those that it is a part of, outermost first.
@@ -47,50 +85,61 @@ impl<'s> Queries<'s> {
         }
     }
 
-    pub(super) fn of_column(&mut self, (relation, number): Column) -> Origins {
-        match self.views.get(&relation) {
-            Some(rule) => self.of_output(&[], rule.item(1)?, number),
-            None => Some(BTreeSet::from([(relation, number)])),
-        }
+    pub(super) fn of_view(&mut self, view: u32, number: u32) -> Origins {
+        self.of_output(&[], self.views.get(&view)?.item(1)?, number)
     }
 
-    /// All pairs of columns that a query compares with `=`.
-    pub(super) fn compared(&mut self) -> Vec<Compared> {
-        let mut pairs = Vec::new();
-        for rule in self.views.values() {
-            self.find_pairs(&[], None, rule, &mut pairs);
+    /// All that the queries read, and all pairs of columns that they compare with `=`.
+    pub(super) fn search(&mut self) -> Found<'s> {
+        let mut found = Found::default();
+        for (view, rule) in self.views {
+            let around = Around {
+                view: *view,
+                sublink: None,
+                is_required: false,
+            };
+            self.visit(&[], around, rule, &mut found);
         }
-        pairs
+        found
     }
 
-    /// `sublink` is the subquery of the nearest `IN` around the node.
-    fn find_pairs(
-        &mut self,
-        scope: &Scope<'s>,
-        sublink: Option<&'s Tree<'s>>,
-        node: &'s Tree<'s>,
-        pairs: &mut Vec<Compared>,
-    ) {
+    fn visit(&mut self, scope: &Scope<'s>, around: Around<'s>, node: &'s Tree<'s>, found: &mut Found<'s>) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
             let collation = node.number("inputcollid").unwrap_or_default();
-            let sides = node.list("args").map(|side| self.of(scope, sublink, side));
+            let is_required = around.is_required && node.list("args").all(|side| side.word != "COALESCEEXPR");
+            let sides = node.list("args").map(|side| self.of(scope, around.sublink, side));
             if let [Some(left), Some(right)] = &sides.collect::<Vec<_>>()[..] {
                 for one in left {
-                    pairs.extend(right.iter().map(|other| Compared {
-                        columns: (*one, *other),
+                    found.compared.extend(right.iter().map(|other| Compared {
+                        reads: (*one, *other),
                         operator,
                         collation,
+                        is_required,
                     }));
                 }
             }
         }
+        let says = |field: &str, word: &str| node.get(field).is_some_and(|value| value.word == word);
+        // Before PostgreSQL 16, a view also has two items that name itself.
+        if says("inFromCl", "true") && node.get("subquery").is_none() {
+            let with = node
+                .get("ctename")
+                .map(|name| Source::With(around.view, name.word));
+            let source = with.or(node.number("relid").map(Source::Relation));
+            found.items.extend(source.map(|source| (address(node), source)));
+        }
+        let around = Around {
+            sublink: node.get("subselect").or(around.sublink),
+            is_required: match node.word {
+                "FROMEXPR" | "JOINEXPR" | "SUBLINK" => true,
+                "" => around.is_required,
+                _ => around.is_required && says("boolop", "and"),
+            },
+            ..around
+        };
         let inner = (node.word == "QUERY").then(|| [scope, &[node]].concat());
-        let (scope, sublink) = (
-            inner.as_deref().unwrap_or(scope),
-            node.get("subselect").or(sublink),
-        );
         for part in node.parts() {
-            self.find_pairs(scope, sublink, part, pairs);
+            self.visit(inner.as_deref().unwrap_or(scope), around, part, found);
         }
     }
 
@@ -119,6 +168,12 @@ impl<'s> Queries<'s> {
         let scope = outer(scope, variable.number("varlevelsup")?)?;
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
+        let read = |column| {
+            Some(BTreeSet::from([Read {
+                item: address(source),
+                column,
+            }]))
+        };
         if let Some(query) = source.get("subquery") {
             self.of_output(scope, query, number)
         } else if let Some(values) = source.get("joinaliasvars").or(source.get("groupexprs")) {
@@ -129,9 +184,13 @@ impl<'s> Queries<'s> {
             let scope = outer(scope, source.number("ctelevelsup")?)?;
             let is_named = |one: &&Tree<'_>| one.get("ctename").is_some_and(|own| own.word == name.word);
             let query = scope.last()?.list("cteList").find(is_named)?.get("ctequery")?;
-            self.of_output(scope, query, number)
+            union([read(None), self.of_output(scope, query, number)].into_iter())
         } else {
-            self.of_column((source.number("relid")?, number))
+            let relation = source.number("relid")?;
+            match self.views.contains_key(&relation) {
+                true => union([read(None), self.of_view(relation, number)].into_iter()),
+                false => read(Some((relation, number))),
+            }
         }
     }
 
@@ -155,6 +214,10 @@ impl<'s> Queries<'s> {
         self.open.pop();
         origins
     }
+}
+
+fn address(node: &Tree<'_>) -> usize {
+    std::ptr::from_ref(node).addr()
 }
 
 fn outer<'a, 's>(scope: &'a Scope<'s>, levels: u32) -> Option<&'a Scope<'s>> {
