@@ -1,19 +1,24 @@
 package dev.holdfast.spring;
 
 import java.util.ArrayList;
+import java.util.Collections;
+import java.util.IdentityHashMap;
 import java.util.List;
+import java.util.Set;
 import java.util.function.Supplier;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
-import org.springframework.boot.web.servlet.FilterRegistrationBean;
+import org.springframework.boot.web.servlet.AbstractFilterRegistrationBean;
+import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.AuthenticationManagerResolver;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
-import org.springframework.security.web.authentication.AbstractAuthenticationProcessingFilter;
-import org.springframework.security.web.authentication.www.BasicAuthenticationFilter;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /**
  * Puts a {@link CheckedDaoProvider} in the place of each {@code DaoAuthenticationProvider}.
@@ -23,6 +28,12 @@ import org.springframework.security.web.authentication.www.BasicAuthenticationFi
  * Spring Security shows the managers and filters that it builds to post-processors, like beans.
  */
 final class DaoProviders implements BeanPostProcessor {
+  /** An application without a web server may lack the class. */
+  private static final Class<?> FILTER =
+      ClassUtils.isPresent("jakarta.servlet.Filter", null)
+          ? ClassUtils.resolveClassName("jakarta.servlet.Filter", null)
+          : Void.class;
+
   private final Supplier<PasswordLogins> logins;
 
   DaoProviders(Supplier<PasswordLogins> logins) {
@@ -31,31 +42,42 @@ final class DaoProviders implements BeanPostProcessor {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof SecurityFilterChain chain) {
-      // A filter that the application has made itself is shown only as a part of its chain.
-      chain.getFilters().forEach(this::replaceInFilter);
+    if (leadsToProviders(bean)) {
+      replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     }
-    replaceInFilter(bean instanceof FilterRegistrationBean<?> known ? known.getFilter() : bean);
-    replaceIn(bean);
     return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
   }
 
-  private void replaceInFilter(Object filter) {
-    if (filter instanceof AbstractAuthenticationProcessingFilter
-        || filter instanceof BasicAuthenticationFilter) {
-      replaceIn(field(filter, "authenticationManager"));
-    }
+  private static boolean leadsToProviders(Object part) {
+    return part instanceof SecurityFilterChain
+        || part instanceof AbstractFilterRegistrationBean
+        || FILTER.isInstance(part)
+        || part instanceof AuthenticationManagerResolver
+        || part instanceof AuthenticationManager;
   }
 
-  private void replaceIn(Object manager) {
-    if (manager instanceof ProviderManager known) {
-      List<AuthenticationProvider> providers = new ArrayList<>(known.getProviders());
-      providers.replaceAll(this::checked);
-      if (!providers.equals(known.getProviders())) {
-        new DirectFieldAccessor(known).setPropertyValue("providers", providers);
-      }
-      replaceIn(field(known, "parent"));
+  /** Follows the fields of Spring's classes, because few of its wrappers have getters. */
+  private void replaceIn(Object part, Set<Object> seen) {
+    if (part instanceof List<?> parts) {
+      parts.stream().filter(DaoProviders::leadsToProviders).forEach(one -> replaceIn(one, seen));
     }
+    if (!leadsToProviders(part) || !seen.add(part)) {
+      return;
+    }
+    if (part instanceof ProviderManager manager) {
+      List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
+      providers.replaceAll(this::checked);
+      if (!providers.equals(manager.getProviders())) {
+        new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
+      }
+    }
+    ReflectionUtils.doWithFields(
+        part.getClass(),
+        field -> {
+          ReflectionUtils.makeAccessible(field);
+          replaceIn(field.get(part), seen);
+        },
+        field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
   }
 
   /** A subclass is the application's own check, which may ask for a second factor. */

@@ -125,16 +125,20 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
    */
   private Optional<LoginRecord> accountOf(UserDetails user, String typed) {
     Logins logins = holdfast.logins().withAccount();
-    Optional<LoginRecord> byId;
-    try {
-      byId = logins.findById(user.getUsername());
-    } catch (HoldfastException.Invalid | IllegalArgumentException noId) {
-      byId = Optional.empty();
-    }
     String hash = withoutEncoder(Objects.toString(user.getPassword(), ""));
-    return byId.filter(login -> login.password().isPresent())
+    return byId(logins, user.getUsername())
+        .filter(login -> login.password().isPresent())
         .or(() -> logins.find(user.getUsername()).filter(login -> hasHash(login, hash)))
-        .or(() -> logins.find(typed).filter(login -> hasHash(login, hash)));
+        .or(() -> logins.find(typed).filter(login -> hasHash(login, hash)))
+        .or(() -> byId(logins, typed).filter(login -> hasHash(login, hash)));
+  }
+
+  private static Optional<LoginRecord> byId(Logins logins, String id) {
+    try {
+      return logins.findById(id);
+    } catch (HoldfastException.Invalid | IllegalArgumentException noId) {
+      return Optional.empty();
+    }
   }
 
   private static boolean hasHash(LoginRecord login, String hash) {

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.holdfast.Factor;
 import dev.holdfast.LoginRecord;
+import io.micrometer.observation.ObservationRegistry;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -23,6 +24,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.ObservationAuthenticationManager;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.TestingAuthenticationProvider;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
@@ -52,6 +54,7 @@ class OwnBeansTest extends WithNode {
     PROVIDER_BEAN_IN_THE_CHAIN,
     MANAGER_BEAN,
     MANAGER_IN_THE_CHAIN,
+    WRAPPED_MANAGER,
     OWN_FILTER
   }
 
@@ -112,6 +115,12 @@ class OwnBeansTest extends WithNode {
       case PROVIDER_BEAN_IN_THE_CHAIN -> start(chain -> chain.authenticationProvider(dao), dao);
       case MANAGER_BEAN ->
           start(chain -> {}, new ProviderManager(dao), new TestingAuthenticationProvider());
+      case WRAPPED_MANAGER -> {
+        var wrapped =
+            new ObservationAuthenticationManager(
+                ObservationRegistry.NOOP, new ProviderManager(dao));
+        start(chain -> chain.authenticationManager(wrapped));
+      }
       case OWN_FILTER -> {
         var filter = new UsernamePasswordAuthenticationFilter(new ProviderManager(dao));
         filter.setAuthenticationSuccessHandler(

@@ -31,7 +31,7 @@ class ReleasedSessionsTest extends WithNode {
   void theyAreFoundAndRead() throws IOException {
     String newRelease = System.getenv("HOLDFAST_RELEASE");
     if (newRelease != null) {
-      Files.write(RELEASES.resolve(newRelease).resolve(FILE), codec.encode(afterLogin()));
+      Files.write(RELEASES.resolve(newRelease).resolve(FILE), codec.encode(afterLogin(), 0));
     }
     assertEquals(
         "a56145270ce6b3bebd1dd012b73948677dd618d496488bc608a3cb43ce3547dd",
@@ -42,7 +42,7 @@ class ReleasedSessionsTest extends WithNode {
     }
     assertFalse(samples.isEmpty());
     for (Path sample : samples) {
-      Session session = codec.decode("id", Files.readAllBytes(sample));
+      Session session = codec.decode("id", Files.readAllBytes(sample)).values();
       var login =
           session.<SecurityContext>getAttribute(SPRING_SECURITY_CONTEXT_KEY).getAuthentication();
       assertTrue(login.isAuthenticated());
