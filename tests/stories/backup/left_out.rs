@@ -336,7 +336,7 @@ async fn later_changes_of_credentials_are_named_and_can_be_repeated() {
         assert!(!new.shows(&format!("credential list {account}"), id).await);
     }
     assert!(new.shows("credential list eve", &passwords[4]).await);
-    for account in ["bob", "cem"] {
+    for account in ["bob", "cem", "dan"] {
         assert!(
             new.shows(&format!("account get {account}"), "credentials_outdated")
                 .await

@@ -168,7 +168,14 @@ impl<'t> Compared<'t> {
         Ok(distinct(all))
     }
 
-    fn finding(&self, change: Change, part: Option<Part>, mut authors: Vec<Author>) -> Finding {
+    /// `weakens`: its revocation would leave the password alone.
+    fn finding(
+        &self,
+        change: Change,
+        part: Option<Part>,
+        mut authors: Vec<Author>,
+        weakens: bool,
+    ) -> Finding {
         let (realm, account) = (self.realm.value.id.to_string(), self.restored.id.to_string());
         Finding {
             repeat: repeat(
@@ -176,6 +183,7 @@ impl<'t> Compared<'t> {
                 &format!("realms/{realm}/accounts/{account}"),
                 part.as_ref(),
                 self.restored.state() == AccountState::PendingDeletion,
+                weakens,
             ),
             change,
             realm,
@@ -200,7 +208,7 @@ impl<'t> Compared<'t> {
                     case: new.case_reference.clone(),
                 };
                 let authors = self.authors(&[Subject::Restriction(&new.code), Subject::Merge])?;
-                found.push(self.finding(Change::Restricted, Some(part), authors));
+                found.push(self.finding(Change::Restricted, Some(part), authors, false));
             }
         }
         Ok(found)
@@ -216,7 +224,7 @@ impl<'t> Compared<'t> {
             *sealed += 1;
             let authors = self.authors(&[Subject::Credentials])?;
             let changed =
-                (!authors.is_empty()).then(|| self.finding(Change::CredentialsChanged, None, authors));
+                (!authors.is_empty()).then(|| self.finding(Change::CredentialsChanged, None, authors, false));
             return Ok(Vec::from_iter(changed));
         };
         let succeeds =
@@ -227,6 +235,12 @@ impl<'t> Compared<'t> {
         };
         // A new phone is often added first, and the old one revoked afterwards.
         let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
+        let is_factor = |one: &Credential| one.value.kind() != CredentialKind::PasswordHash;
+        let stays = |old: &Credential| {
+            last.iter()
+                .any(|new| has_same_secret(old, new) && last_use(old, new).is_none())
+        };
+        let keeps_factor = restored.iter().any(|old| is_factor(old) && stays(old));
         let mut found = Vec::new();
         let mut name = |change, one: &Credential, used: Option<Millis>| {
             let subjects = [Subject::Credential(one.id), Subject::Credentials, Subject::Merge];
@@ -236,7 +250,8 @@ impl<'t> Compared<'t> {
             } else {
                 self.authors(&subjects)?
             };
-            let mut finding = self.finding(change, Some(part_of(one)), authors);
+            let weakens = is_factor(one) && !keeps_factor;
+            let mut finding = self.finding(change, Some(part_of(one)), authors, weakens);
             finding.last.time = finding.last.time.or(used.map(time_text));
             found.push(finding);
             Ok::<_, EngineError>(())
@@ -285,7 +300,7 @@ fn part_of(credential: &Credential) -> Part {
 /// The commands that make the account as safe as it was. A new secret cannot be repeated, and an
 /// account without its second factor is easier to enter, so that account is restricted. An account
 /// that waits for its purge may come back. It takes only restrictions, and only with its etag.
-fn repeat(change: Change, name: &str, part: Option<&Part>, awaits_purge: bool) -> String {
+fn repeat(change: Change, name: &str, part: Option<&Part>, awaits_purge: bool, weakens: bool) -> String {
     let name = quoted(name);
     let etag = match awaits_purge {
         true => format!(r#" --etag "$(holdfast account get {name} --output json | jq -r .account.etag)""#),
@@ -303,9 +318,9 @@ fn repeat(change: Change, name: &str, part: Option<&Part>, awaits_purge: bool) -
         (Change::Added, _) => String::new(),
         (_, Some(Part::Credential { credential, .. })) if !awaits_purge => {
             let revoke = format!("holdfast credential revoke {name} {credential}");
-            match change {
-                Change::Replaced => format!("{} && {revoke}", restrict(OUTDATED)),
-                _ => revoke,
+            match weakens || change == Change::Replaced {
+                true => format!("{} && {revoke}", restrict(OUTDATED)),
+                false => revoke,
             }
         }
         _ => restrict(OUTDATED),
