@@ -61,24 +61,19 @@ impl LogArchive {
     pub async fn moment_at(&self, time: Millis, keys: &Keys) -> Result<Moment, BackupError> {
         let files = self.files().await?;
         let ArchivedCorrections { corrections, eras } = self.corrections(&files, keys).await?;
-        let (false, Some(first), Some(last)) = (eras.is_empty(), files.first(), files.last()) else {
+        let (Some(&(second_era, _)), Some(first), Some(last)) = (eras.first(), files.first(), files.last())
+        else {
             return Ok(Moment::Time(time));
         };
-        let wanted = corrections.stamp_at(time);
-        let start = eras.iter().rfind(|(era, _)| *era <= wanted.era());
-        let end = eras
-            .iter()
-            .find(|(era, _)| *era > wanted.era())
-            .map(|(_, index)| *index);
-        let mut of_era = files.iter().filter(|file| {
-            start.is_none_or(|(_, start)| file.first > *start) && end.is_none_or(|end| file.last < end)
-        });
-        let mut too_late = end;
-        while let Some(file) = of_era.find(|file| file.time > wanted.millis()) {
-            let is_later = |(_, command): &(u64, Command)| {
-                command.era == wanted.era() && Stamp::in_era(command.era, command.wall) > wanted
-            };
-            if let Some((index, _)) = self.commands(file, keys).await?.into_iter().find(is_later) {
+        let is_later = |era, shown| corrections.time_of(Stamp::in_era(era, shown)) > time;
+        let era_at = |index| {
+            let begun = eras.iter().rfind(|(_, start)| *start <= index);
+            begun.map_or(second_era - 1, |(era, _)| *era)
+        };
+        let mut too_late = None;
+        for file in files.iter().filter(|file| is_later(era_at(file.last), file.time)) {
+            let mut commands = self.commands(file, keys).await?.into_iter();
+            if let Some((index, _)) = commands.find(|(_, command)| is_later(command.era, command.wall)) {
                 too_late = Some(index);
                 break;
             }
