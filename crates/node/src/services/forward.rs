@@ -59,7 +59,7 @@ impl ForwardService for Service {
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
         let mut running = Running::begin(&self.calls, &message.method, &call.trace, true);
-        let work = carry_out(&self.calls, &message.method, message.request, &call);
+        let work = Box::pin(carry_out(&self.calls, &message.method, message.request, &call));
         let work = running.timeline.clone().follow(work);
         let ended = holdfast_consensus::traced(call.trace.to_header(), work)
             .instrument(span)

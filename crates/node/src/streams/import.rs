@@ -118,7 +118,7 @@ pub(crate) async fn start(
             let calls = calls.clone();
             async move {
                 let has_begun = AtomicBool::new(false);
-                let import = Import::new(calls.clone(), call, &outbox, &has_begun).run(asked);
+                let import = Box::pin(Import::new(calls.clone(), call, &outbox, &has_begun).run(asked));
                 let ended = outbox.filled(&calls.shard, import).await;
                 // Items with credentials need a role of their own.
                 let error = ended.as_ref().err().map(Failure::reason);
