@@ -308,9 +308,9 @@ impl StateMachine {
         let mut next = self.stored.last.map(|last| last.index + 1);
         for (log_id, content, responder) in entries {
             // Check that no entry is missing. A release build of openraft does not detect a gap,
-            // and this replica would continue without the missing entries. An empty log is allowed,
-            // because openraft's test suite applies entries that are in no log.
-            if next.is_some_and(|next| next != log_id.index) && !self.log.is_empty() {
+            // and this replica would continue without the missing entries. openraft's test suite
+            // skips to entries that are in no log, which a node never applies.
+            if next.is_some_and(|next| next != log_id.index) && !self.log.begins_after(log_id.index) {
                 let expected = next.unwrap_or_default();
                 return Err(not_applied(log_id.index, &format!("entry {expected} comes next")));
             }

@@ -199,6 +199,12 @@ impl LogStore {
         self.lock().last.is_none()
     }
 
+    /// Whether the log is empty, or was purged up to this index.
+    pub(crate) fn begins_after(&self, index: u64) -> bool {
+        let log = self.lock();
+        log.last.is_none() || index < log.first
+    }
+
     /// Whether the log has an entry of an elected leader. The founding membership does not count,
     /// because each founder writes it for itself.
     pub(crate) fn joined(&self) -> bool {
