@@ -270,10 +270,11 @@ impl<V: View> Draft<'_, V> {
 
     /// Whether expired items wait for their pass because of the clocks.
     pub(crate) fn is_pass_delayed(&self, id: &AccountId) -> bool {
-        let Inventory { soonest, due, .. } = self.inventory(id);
-        let now = self.ctx.log_clock;
-        self.ctx.doubt.unconfirmed_ms > 0
-            || (self.ctx.doubt.era > 0 && soonest.is_some_and(|time| time <= now) && *due > Some(now))
+        let (doubt, now) = (self.ctx.doubt, self.ctx.log_clock);
+        let is_late =
+            |stored: &Inventory| stored.soonest.is_some_and(|time| time <= now) && stored.due > Some(now);
+        doubt.unconfirmed_ms > 0
+            || (doubt.era > 0 && self.ledger.accounts[id].stored.as_ref().is_some_and(is_late))
     }
 
     /// Makes sure that a pass over the account's items begins at this time, or some time after it.
