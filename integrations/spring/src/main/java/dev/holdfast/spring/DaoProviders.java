@@ -17,6 +17,7 @@ import org.springframework.security.authentication.dao.DaoAuthenticationProvider
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.security.web.util.matcher.RequestMatcherEntry;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
@@ -52,6 +53,7 @@ final class DaoProviders implements BeanPostProcessor {
     return part instanceof SecurityFilterChain
         || part instanceof AbstractFilterRegistrationBean
         || FILTER.isInstance(part)
+        || part instanceof RequestMatcherEntry
         || part instanceof AuthenticationManagerResolver
         || part instanceof AuthenticationManager;
   }

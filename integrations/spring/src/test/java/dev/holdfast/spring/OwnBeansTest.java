@@ -5,6 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.holdfast.Factor;
 import dev.holdfast.LoginRecord;
 import io.micrometer.observation.ObservationRegistry;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -32,6 +36,7 @@ import org.springframework.security.authentication.dao.DaoAuthenticationProvider
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.authentication.password.CompromisedPasswordDecision;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetails;
 import org.springframework.security.core.userdetails.UserDetailsService;
@@ -40,6 +45,10 @@ import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.WebAttributes;
+import org.springframework.security.web.authentication.AuthenticationConverter;
+import org.springframework.security.web.authentication.AuthenticationFilter;
+import org.springframework.security.web.authentication.AuthenticationSuccessHandler;
+import org.springframework.security.web.authentication.RequestMatcherDelegatingAuthenticationManagerResolver;
 import org.springframework.security.web.authentication.UsernamePasswordAuthenticationFilter;
 
 /** The starter's checks in running applications that have more than the starter's provider. */
@@ -55,6 +64,7 @@ class OwnBeansTest extends WithNode {
     MANAGER_BEAN,
     MANAGER_IN_THE_CHAIN,
     WRAPPED_MANAGER,
+    RESOLVED_MANAGER,
     OWN_FILTER
   }
 
@@ -120,6 +130,39 @@ class OwnBeansTest extends WithNode {
             new ObservationAuthenticationManager(
                 ObservationRegistry.NOOP, new ProviderManager(dao));
         start(chain -> chain.authenticationManager(wrapped));
+      }
+      case RESOLVED_MANAGER -> {
+        var resolver =
+            RequestMatcherDelegatingAuthenticationManagerResolver.builder()
+                .add(request -> true, new ProviderManager(dao))
+                .build();
+        AuthenticationConverter form =
+            request ->
+                UsernamePasswordAuthenticationToken.unauthenticated(
+                    request.getParameter("username"), request.getParameter("password"));
+        var filter = new AuthenticationFilter(resolver, form);
+        filter.setSuccessHandler(
+            new AuthenticationSuccessHandler() {
+              @Override
+              public void onAuthenticationSuccess(
+                  HttpServletRequest request,
+                  HttpServletResponse response,
+                  FilterChain rest,
+                  Authentication login)
+                  throws IOException {
+                onAuthenticationSuccess(request, response, login);
+              }
+
+              @Override
+              public void onAuthenticationSuccess(
+                  HttpServletRequest request, HttpServletResponse response, Authentication login)
+                  throws IOException {
+                response.getWriter().print(IN);
+              }
+            });
+        filter.setFailureHandler(
+            (request, response, why) -> response.getWriter().print(why.getClass().getSimpleName()));
+        start(chain -> chain.addFilterBefore(filter, UsernamePasswordAuthenticationFilter.class));
       }
       case OWN_FILTER -> {
         var filter = new UsernamePasswordAuthenticationFilter(new ProviderManager(dao));
