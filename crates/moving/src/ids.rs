@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, Found, Queries, Read, Source};
+use self::origins::{Column, Compared, Found, Queries, Read, Source};
 use self::tree::Tree;
 use crate::catalog::{self, Named, Schema};
 use crate::settings::Settings;
@@ -45,8 +45,8 @@ impl Verdict {
         let views = views.ok_or_else(|| Error::invalid("the stored query of the view cannot be read"))?;
         let mut queries = Queries::new(&views, &schema.equalities);
         let Some(origins) = queries.of_view(schema.view, id_at as u32 + 1) else {
-            let fault = "the view computes its ID, so the triggers would queue other IDs; select the column \
-                         that [tables] names";
+            let fault = "the view computes its ID, or has a LIMIT, DISTINCT ON or window across users, so the \
+                         triggers would queue other IDs; select the column that [tables] names";
             return Ok(Verdict {
                 faults: vec![fault.to_owned()],
                 ..Verdict::default()
@@ -77,8 +77,8 @@ impl Verdict {
         }
         Err(refusal(
             self.faults.join("; "),
-            "the view's ID and each column in [tables] must have the same values; mend the view or [tables], run \
-             the SQL of `holdfast move setup`, and verify",
+            "the view's ID and each column in [tables] must have the same values, and each join must require that, \
+             without OR; mend the view or [tables], run the SQL of `holdfast move setup`, and verify",
         ))
     }
 }
@@ -175,8 +175,7 @@ impl<'s> Evidence<'s> {
                 other.table, other.name
             ));
         }
-        let why = "the view also reads rows in which that is not the user's ID; let each join with that table \
-                   require it, without OR";
+        let why = "the view also reads rows in which that is not the user's ID";
         self.free.contains(column).then(|| why.to_owned())
     }
 }
@@ -187,22 +186,21 @@ fn read_and_free<'s>(
     origins: &BTreeSet<Read>,
     found: &Found<'_>,
 ) -> (BTreeSet<&'s Named>, BTreeSet<&'s Named>) {
-    let required = found.compared.iter().filter(|one| one.is_required);
-    let (required, through): (Vec<_>, Vec<_>) = required
-        .map(|one| one.reads)
-        .partition(|(one, other)| one.column.is_some() && other.column.is_some());
-    let bound = tied(origins.clone(), &required);
+    let mut steps = Vec::new();
+    for Compared { reads, restricts, .. } in &found.compared {
+        steps.extend(restricts[0].then_some((reads.1, reads.0)));
+        steps.extend(restricts[1].then_some(*reads));
+    }
+    let mut bound = origins.clone();
+    let leads_on = |bound: &BTreeSet<Read>, (from, to): &(Read, Read)| {
+        from.column.is_some() && bound.contains(from) && !bound.contains(to)
+    };
+    while let Some((_, to)) = steps.iter().find(|step| leads_on(&bound, step)) {
+        bound.insert(*to);
+    }
     // A view or a query of `WITH` has one set of items, however often it is named. So each naming
     // must be bound, if one is.
-    let passed = through
-        .iter()
-        .flat_map(|(one, other)| [(one, other), (other, one)]);
-    let passed = passed.filter(|(_, other)| other.column.is_some() && bound.contains(other));
-    let items: BTreeSet<usize> = passed
-        .map(|(one, _)| one)
-        .chain(origins)
-        .map(|one| one.item)
-        .collect();
+    let items: BTreeSet<usize> = bound.iter().map(|one| one.item).collect();
     let is_inner = |source: &Source<'_>| match source {
         Source::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
         Source::With(..) => true,
@@ -235,7 +233,7 @@ fn read_and_free<'s>(
 }
 
 /// These columns, and all that the ties lead to.
-fn tied<T: Ord + Copy>(mut all: BTreeSet<T>, ties: &[(T, T)]) -> BTreeSet<T> {
+fn tied<'n>(mut all: BTreeSet<&'n Named>, ties: &[(&'n Named, &'n Named)]) -> BTreeSet<&'n Named> {
     while let Some((one, other)) = ties
         .iter()
         .find(|(one, other)| all.contains(one) != all.contains(other))

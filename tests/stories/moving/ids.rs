@@ -29,11 +29,19 @@ const WITH_STRIKES: &str = "users = 'id'\nbans = 'user_id'\nstrikes = 'user_id'"
 
 /// A view, its `[tables]`, and why `setup` refuses them. Empty: it does not.
 #[rustfmt::skip]
-const SET_UPS: [(&str, &str, &str); 44] = [
+const SET_UPS: [(&str, &str, &str); 52] = [
     ("SELECT public_id FROM users", BY_ID, "the view's ID is users.public_id"),
     ("SELECT number FROM users", BY_ID, OTHER_ID),
     ("SELECT id FROM inner_view", BY_ID, OTHER_ID),
-    ("SELECT id FROM (SELECT number AS id FROM users LIMIT 5) s", BY_ID, OTHER_ID),
+    ("SELECT id FROM (SELECT number AS id FROM users ORDER BY 1) s", BY_ID, OTHER_ID),
+    ("SELECT id FROM (SELECT id FROM users LIMIT 5) s", BY_ID, "across users"),
+    ("SELECT u.id FROM users u LEFT JOIN bans b ON user_text = email LEFT JOIN strikes s ON s.user_id = u.id AND s.user_id = b.user_id", WITH_STRIKES, OTHER_ROWS),
+    ("SELECT u.id FROM users u JOIN bans b ON user_text = email WHERE NOT EXISTS (SELECT WHERE b.user_id = u.id)", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users JOIN (SELECT DISTINCT ON (user_text) user_id FROM bans) b ON user_id = id", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users JOIN (SELECT user_id, rank() OVER (ORDER BY id) FROM bans) b ON user_id = id", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users JOIN (SELECT DISTINCT ON (user_id) user_id, user_text FROM bans) b ON user_id = id", WITH_BANS, ""),
+    ("SELECT id FROM users JOIN (SELECT user_id, rank() OVER (PARTITION BY user_id) FROM bans) b ON user_id = id", WITH_BANS, ""),
+    ("SELECT u.id FROM bans RIGHT JOIN users u ON user_id = u.id", WITH_BANS, ""),
     ("WITH s AS MATERIALIZED (SELECT id, number FROM users) SELECT (s).number FROM s", BY_ID, OTHER_ID),
     ("SELECT id FROM users WHERE banned UNION ALL SELECT number FROM users WHERE NOT banned", BY_ID, OTHER_ID),
     ("SELECT id FROM users UNION ALL SELECT id + 100 FROM users", BY_ID, "the view computes its ID"),

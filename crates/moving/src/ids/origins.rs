@@ -26,8 +26,9 @@ pub(super) struct Compared {
     /// The OIDs of the operator and of its collation.
     pub(super) operator: u32,
     pub(super) collation: u32,
-    /// Whether each row must pass it. It need not if it stands beside `OR`.
-    pub(super) is_required: bool,
+    /// For each side, whether only its rows that pass are read. That is not so beside `OR`, for the
+    /// side that an outer join keeps, or for a query around this one.
+    pub(super) restricts: [bool; 2],
 }
 
 /// What an item of `FROM` names.
@@ -53,8 +54,23 @@ struct Around<'s> {
     view: u32,
     /// The subquery of the nearest `IN`.
     sublink: Option<&'s Tree<'s>>,
-    /// See [`Compared::is_required`].
+    /// Whether the node is a condition, or a part of one that `AND` joins.
     is_required: bool,
+    /// The part of `FROM` that the condition restricts. `None`: all of it.
+    restricted: Option<&'s Tree<'s>>,
+}
+
+impl Around<'_> {
+    fn restricts(&self, side: &Tree<'_>) -> bool {
+        let is_restricted = |variable: &Tree<'_>| {
+            let is_its_item = |node: &Tree<'_>| node.number("rtindex") == variable.number("varno");
+            variable.number("varlevelsup") == Some(0)
+                && self
+                    .restricted
+                    .is_none_or(|part| part.find(&is_its_item).is_some())
+        };
+        self.is_required && side.find(&|node| node.word == "VAR").is_none_or(is_restricted)
+    }
 }
 
 /// A query and those that it is a part of, outermost first.
@@ -64,6 +80,9 @@ type Scope<'s> = [&'s Tree<'s>];
 const OF_SUBLINK: u32 = 2;
 /// `COERCE_EXPLICIT_CAST` and `COERCE_IMPLICIT_CAST`: the call of a function is a cast.
 const CASTS: [u32; 2] = [1, 2];
+/// `JOIN_LEFT` and `JOIN_RIGHT`.
+const LEFT_JOIN: u32 = 1;
+const RIGHT_JOIN: u32 = 3;
 
 /// The queries of a view and of all views that it reads.
 pub(super) struct Queries<'s> {
@@ -97,6 +116,7 @@ impl<'s> Queries<'s> {
                 view: *view,
                 sublink: None,
                 is_required: false,
+                restricted: None,
             };
             self.visit(&[], around, rule, &mut found);
         }
@@ -106,7 +126,13 @@ impl<'s> Queries<'s> {
     fn visit(&mut self, scope: &Scope<'s>, around: Around<'s>, node: &'s Tree<'s>, found: &mut Found<'s>) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
             let collation = node.number("inputcollid").unwrap_or_default();
-            let is_required = around.is_required && node.list("args").all(|side| side.word != "COALESCEEXPR");
+            let is_plain = node.list("args").all(|side| side.word != "COALESCEEXPR");
+            let restricts = |at| {
+                node.list("args")
+                    .nth(at)
+                    .is_some_and(|side| is_plain && around.restricts(side))
+            };
+            let restricts = [0, 1].map(restricts);
             let sides = node.list("args").map(|side| self.of(scope, around.sublink, side));
             if let [Some(left), Some(right)] = &sides.collect::<Vec<_>>()[..] {
                 for one in left {
@@ -114,7 +140,7 @@ impl<'s> Queries<'s> {
                         reads: (*one, *other),
                         operator,
                         collation,
-                        is_required,
+                        restricts,
                     }));
                 }
             }
@@ -134,6 +160,14 @@ impl<'s> Queries<'s> {
                 "FROMEXPR" | "JOINEXPR" | "SUBLINK" => true,
                 "" => around.is_required,
                 _ => around.is_required && says("boolop", "and"),
+            },
+            restricted: match (node.word, node.number("jointype")) {
+                ("JOINEXPR", Some(LEFT_JOIN)) => node.get("rarg"),
+                ("JOINEXPR", Some(RIGHT_JOIN)) => node.get("larg"),
+                ("JOINEXPR" | "FROMEXPR", _) => None,
+                // It has no part of `FROM`, so `IN` restricts only its subquery.
+                ("SUBLINK", _) => node.get("testexpr"),
+                _ => around.restricted,
             },
             ..around
         };
@@ -201,7 +235,8 @@ impl<'s> Queries<'s> {
             return Some(BTreeSet::new());
         }
         let scope = [scope, &[query]].concat();
-        let value = query.get("targetList")?.item(number)?.get("expr")?;
+        let output = query.get("targetList")?.item(number)?;
+        let value = output.get("expr").filter(|_| !mixes_values(query, output))?;
         self.open.push((query, number));
         let origins = match query.get("setOperations") {
             // The output of a union names only its first branch.
@@ -214,6 +249,19 @@ impl<'s> Queries<'s> {
         self.open.pop();
         origins
     }
+}
+
+/// Whether the rows with one value of this output depend on the rows with another.
+fn mixes_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
+    let lacks_it = |owner: &Tree<'_>, clause: &str| {
+        let mut keys = owner.list(clause);
+        !keys.any(|key| key.number("tleSortGroupRef") == output.number("ressortgroupref"))
+    };
+    query.get("limitCount").is_some()
+        || (query.get("distinctClause").is_some() && lacks_it(query, "distinctClause"))
+        || query
+            .list("windowClause")
+            .any(|window| lacks_it(window, "partitionClause"))
 }
 
 fn address(node: &Tree<'_>) -> usize {

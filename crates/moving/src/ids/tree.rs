@@ -55,6 +55,14 @@ impl<'t> Tree<'t> {
         self.parts.iter().map(|(_, part)| part)
     }
 
+    /// The first node that is this one or within it, and is wanted.
+    pub(super) fn find(&self, is_wanted: &impl Fn(&Self) -> bool) -> Option<&Self> {
+        match is_wanted(self) {
+            true => Some(self),
+            false => self.parts().find_map(|part| part.find(is_wanted)),
+        }
+    }
+
     /// The items of the list in this field.
     pub(super) fn list(&self, field: &str) -> impl Iterator<Item = &Self> {
         self.get(field).into_iter().flat_map(Tree::parts)
