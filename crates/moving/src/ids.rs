@@ -206,25 +206,19 @@ fn read_and_free<'s>(
         Source::With(..) => true,
     };
     let inner = found.items.iter().filter(|(_, source)| is_inner(source));
+    let hides_recursion = inner.clone().any(|(item, _)| found.in_recursion.contains(item));
     let (bound_inner, free_inner): (Vec<_>, Vec<_>) = inner.partition(|(item, _)| items.contains(*item));
     let is_mixed = free_inner
         .iter()
         .any(|(_, one)| bound_inner.iter().any(|(_, other)| one == other));
 
     let (mut read, mut free) = (BTreeSet::new(), BTreeSet::new());
-    for (column, named) in schema.columns.iter().filter(|(_, named)| named.is_listed) {
-        for (&item, _) in found
-            .items
-            .iter()
-            .filter(|(_, source)| **source == Source::Relation(column.0))
-        {
+    for (&column, named) in schema.columns.iter().filter(|(_, named)| named.is_listed) {
+        let (source, column) = (Source::Relation(column.0), Some(column));
+        for (&item, _) in found.items.iter().filter(|(_, other)| **other == source) {
             read.insert(named);
-            if is_mixed
-                || !bound.contains(&Read {
-                    item,
-                    column: Some(*column),
-                })
-            {
+            let is_recursive = hides_recursion || found.in_recursion.contains(&item);
+            if is_mixed || is_recursive || !bound.contains(&Read { item, column }) {
                 free.insert(named);
             }
         }

@@ -29,7 +29,7 @@ const WITH_STRIKES: &str = "users = 'id'\nbans = 'user_id'\nstrikes = 'user_id'"
 
 /// A view, its `[tables]`, and why `setup` refuses them. Empty: it does not.
 #[rustfmt::skip]
-const SET_UPS: [(&str, &str, &str); 52] = [
+const SET_UPS: [(&str, &str, &str); 54] = [
     ("SELECT public_id FROM users", BY_ID, "the view's ID is users.public_id"),
     ("SELECT number FROM users", BY_ID, OTHER_ID),
     ("SELECT id FROM inner_view", BY_ID, OTHER_ID),
@@ -80,7 +80,9 @@ const SET_UPS: [(&str, &str, &str); 52] = [
     ("SELECT id FROM users EXCEPT SELECT user_id FROM bans", WITH_BANS, ""),
     ("SELECT id FROM users UNION ALL SELECT 0 UNION ALL VALUES (-1), (-2)", BY_ID, ""),
     ("WITH b AS (TABLE bans) SELECT id FROM users u WHERE EXISTS (SELECT FROM b WHERE user_id = u.id)", WITH_BANS, ""),
-    ("WITH RECURSIVE r AS (SELECT id FROM users UNION SELECT id FROM r) SELECT id FROM r", BY_ID, ""),
+    ("WITH RECURSIVE r AS (SELECT id, banned FROM users UNION SELECT u.id, r.banned FROM users u JOIN r ON r.id = number) SELECT id FROM r", BY_ID, OTHER_ROWS),
+    ("WITH RECURSIVE r AS (SELECT id FROM inner_view UNION SELECT id FROM r) SELECT id FROM r", "users = 'number'", OTHER_ROWS),
+    ("WITH RECURSIVE r (n) AS (SELECT 1 UNION SELECT n FROM r) SELECT id FROM users, r", BY_ID, ""),
     ("SELECT u.id FROM users u JOIN bans ON user_text = u.id::text", "users = 'id'\nbans = 'user_text'", ""),
 ];
 

@@ -46,12 +46,15 @@ pub(super) struct Found<'s> {
     pub(super) compared: Vec<Compared>,
     /// By [`Read::item`].
     pub(super) items: BTreeMap<usize, Source<'s>>,
+    /// Those in a recursive query, which can lead from one user's rows to another's.
+    pub(super) in_recursion: BTreeSet<usize>,
 }
 
 /// Where a node stands.
 #[derive(Clone, Copy)]
 struct Around<'s> {
     view: u32,
+    is_recursive: bool,
     /// The subquery of the nearest `IN`.
     sublink: Option<&'s Tree<'s>>,
     /// Whether the node is a condition, or a part of one that `AND` joins.
@@ -114,6 +117,7 @@ impl<'s> Queries<'s> {
         for (view, rule) in self.views {
             let around = Around {
                 view: *view,
+                is_recursive: false,
                 sublink: None,
                 is_required: false,
                 restricted: None,
@@ -153,8 +157,12 @@ impl<'s> Queries<'s> {
                 .map(|name| Source::With(around.view, name.word));
             let source = with.or(node.number("relid").map(Source::Relation));
             found.items.extend(source.map(|source| (address(node), source)));
+            if around.is_recursive && !says("self_reference", "true") {
+                found.in_recursion.insert(address(node));
+            }
         }
         let around = Around {
+            is_recursive: around.is_recursive || says("cterecursive", "true"),
             sublink: node.get("subselect").or(around.sublink),
             is_required: match node.word {
                 "FROMEXPR" | "JOINEXPR" | "SUBLINK" => true,
