@@ -53,8 +53,9 @@ impl Network {
         }
     }
 
-    /// Whether a near member still owes the last answer. More heartbeats would only wait behind
-    /// that one, and take the CPU time that it lacks. It may be lost, so a few are sent anyway.
+    /// Whether a near member has not answered the last heartbeat yet. That member is probably short
+    /// of CPU time, and more heartbeats would slow it further. The last heartbeat may have been
+    /// lost, so the leader sends another after a third of the election timeout.
     fn is_overloaded(&self) -> bool {
         let pause = Duration::from_millis(self.peers.config.election_timeout_ms_max) / 3;
         let unanswered = self.heartbeats.0.lock().unanswered;
