@@ -103,13 +103,14 @@ struct Evidence<'s> {
 impl<'s> Evidence<'s> {
     fn new(schema: &'s Schema, origins: &BTreeSet<Read>, found: &Found<'_>) -> Self {
         let named = |(one, other): &(Column, Column)| schema.columns.get(one).zip(schema.columns.get(other));
-        let of_reads = |(one, other): &(Read, Read)| named(&one.column.zip(other.column)?);
+        let of_reads = |(one, other): (Read, Read)| named(&one.column.zip(other.column)?);
         let selected = origins.iter().filter_map(|one| schema.columns.get(&one.column?));
         let selected: BTreeSet<&Named> = selected.collect();
         let mut ties: Vec<_> = found
             .compared
             .iter()
-            .filter_map(|one| of_reads(&one.reads))
+            .flat_map(Compared::pairs)
+            .filter_map(of_reads)
             .collect();
         let compared = tied(selected.clone(), &ties);
         let keys: Vec<_> = schema.foreign_keys.iter().filter_map(named).collect();
@@ -119,10 +120,11 @@ impl<'s> Evidence<'s> {
             let is_native = ["integer", "uuid"].contains(&kind) && one.kind == kind && other.kind == kind;
             !schema.has_text_id || kind == "text" || is_native
         };
-        let exact_comparisons = found.compared.iter().filter_map(|one| {
+        let exact_comparisons = found.compared.iter().flat_map(|one| {
             let is_loose = schema.has_text_id && schema.loose_collations.contains(&one.collation);
-            of_reads(&one.reads)
-                .filter(|pair| !is_loose && keeps_spelling(&schema.equalities[&one.operator], *pair))
+            one.pairs()
+                .filter_map(of_reads)
+                .filter(move |pair| !is_loose && keeps_spelling(&schema.equalities[&one.operator], *pair))
         });
         // A foreign key compares in the way of the column that it refers to.
         let exact_keys = keys
@@ -180,37 +182,57 @@ impl<'s> Evidence<'s> {
     }
 }
 
+/// The reads that equal the ID in every row that matters.
+fn bound(origins: &BTreeSet<Read>, found: &Found<'_>) -> BTreeSet<Read> {
+    let mut steps = Vec::new();
+    for Compared { sides, restricts, .. } in &found.compared {
+        steps.extend(restricts[0].then_some((&sides[1], &sides[0])));
+        steps.extend(restricts[1].then_some((&sides[0], &sides[1])));
+    }
+    // Of two columns of one row, only one need have the value.
+    steps.retain(|(_, to)| {
+        to.iter()
+            .zip(to.iter().skip(1))
+            .all(|(one, next)| one.item != next.item)
+    });
+    let mut bound = origins.clone();
+    // A side with several columns has the ID only if each of them has.
+    let has_id = |bound: &BTreeSet<Read>, side: &BTreeSet<Read>| {
+        let mut columns = side.iter().filter(|one| one.column.is_some()).peekable();
+        columns.peek().is_some() && columns.all(|one| bound.contains(one))
+    };
+    while let Some((_, to)) = steps
+        .iter()
+        .find(|(from, to)| has_id(&bound, from) && !to.is_subset(&bound))
+    {
+        bound.extend(to.iter());
+    }
+    bound
+}
+
 /// See [`Evidence::read`] and [`Evidence::free`].
 fn read_and_free<'s>(
     schema: &'s Schema,
     origins: &BTreeSet<Read>,
     found: &Found<'_>,
 ) -> (BTreeSet<&'s Named>, BTreeSet<&'s Named>) {
-    let mut steps = Vec::new();
-    for Compared { reads, restricts, .. } in &found.compared {
-        steps.extend(restricts[0].then_some((reads.1, reads.0)));
-        steps.extend(restricts[1].then_some(*reads));
-    }
-    let mut bound = origins.clone();
-    let leads_on = |bound: &BTreeSet<Read>, (from, to): &(Read, Read)| {
-        from.column.is_some() && bound.contains(from) && !bound.contains(to)
-    };
-    while let Some((_, to)) = steps.iter().find(|step| leads_on(&bound, step)) {
-        bound.insert(*to);
-    }
+    let bound = bound(origins, found);
     // A view or a query of `WITH` has one set of items, however often it is named. So each naming
-    // must be bound, if one is.
-    let items: BTreeSet<usize> = bound.iter().map(|one| one.item).collect();
+    // must be bound in the same columns.
+    let outputs = |item: &usize| {
+        let own = bound.iter().filter(|one| one.item == *item);
+        own.map(|one| one.output).collect::<BTreeSet<_>>()
+    };
     let is_inner = |source: &Source<'_>| match source {
         Source::Relation(oid) => schema.queries.iter().any(|(view, _)| view == oid),
         Source::With(..) => true,
     };
     let inner = found.items.iter().filter(|(_, source)| is_inner(source));
     let hides_recursion = inner.clone().any(|(item, _)| found.in_recursion.contains(item));
-    let (bound_inner, free_inner): (Vec<_>, Vec<_>) = inner.partition(|(item, _)| items.contains(*item));
-    let is_mixed = free_inner
-        .iter()
-        .any(|(_, one)| bound_inner.iter().any(|(_, other)| one == other));
+    let is_mixed = inner.clone().any(|(item, source)| {
+        let mut namings = inner.clone().filter(|(_, other)| *other == source);
+        namings.any(|(other, _)| outputs(other) != outputs(item))
+    });
 
     let (mut read, mut free) = (BTreeSet::new(), BTreeSet::new());
     for (&column, named) in schema.columns.iter().filter(|(_, named)| named.is_listed) {
@@ -218,7 +240,14 @@ fn read_and_free<'s>(
         for (&item, _) in found.items.iter().filter(|(_, other)| **other == source) {
             read.insert(named);
             let is_recursive = hides_recursion || found.in_recursion.contains(&item);
-            if is_mixed || is_recursive || !bound.contains(&Read { item, column }) {
+            if is_mixed
+                || is_recursive
+                || !bound.contains(&Read {
+                    item,
+                    column,
+                    output: 0,
+                })
+            {
                 free.insert(named);
             }
         }

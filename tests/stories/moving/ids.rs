@@ -29,7 +29,7 @@ const WITH_STRIKES: &str = "users = 'id'\nbans = 'user_id'\nstrikes = 'user_id'"
 
 /// A view, its `[tables]`, and why `setup` refuses them. Empty: it does not.
 #[rustfmt::skip]
-const SET_UPS: [(&str, &str, &str); 54] = [
+const SET_UPS: [(&str, &str, &str); 66] = [
     ("SELECT public_id FROM users", BY_ID, "the view's ID is users.public_id"),
     ("SELECT number FROM users", BY_ID, OTHER_ID),
     ("SELECT id FROM inner_view", BY_ID, OTHER_ID),
@@ -82,6 +82,18 @@ const SET_UPS: [(&str, &str, &str); 54] = [
     ("WITH b AS (TABLE bans) SELECT id FROM users u WHERE EXISTS (SELECT FROM b WHERE user_id = u.id)", WITH_BANS, ""),
     ("WITH RECURSIVE r AS (SELECT id, banned FROM users UNION SELECT u.id, r.banned FROM users u JOIN r ON r.id = number) SELECT id FROM r", BY_ID, OTHER_ROWS),
     ("WITH RECURSIVE r AS (SELECT id FROM inner_view UNION SELECT id FROM r) SELECT id FROM r", "users = 'number'", OTHER_ROWS),
+    ("SELECT u.id FROM users u, LATERAL (VALUES (u.id), (u.number)) t (n) JOIN bans ON user_id = n", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u, LATERAL (SELECT u.id n UNION SELECT u.number) t JOIN bans ON user_id = n", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u, bans b, LATERAL (SELECT b.user_id n UNION SELECT u.id) t WHERE n = u.id", WITH_BANS, OTHER_ROWS),
+    ("SELECT u.id FROM users u, LATERAL (WITH RECURSIVE t (n, m) AS (SELECT u.id, u.number UNION SELECT m, n FROM t) TABLE t) t JOIN bans ON user_id = n", WITH_BANS, OTHER_ROWS),
+    ("SELECT a.id FROM (SELECT id, id top FROM users UNION ALL SELECT id, number FROM users) a JOIN bans ON user_id = top", WITH_BANS, OTHER_ROWS),
+    ("SELECT a.id FROM (SELECT id, id top FROM users UNION ALL SELECT id, 7 FROM users) a JOIN bans ON user_id = top", WITH_BANS, OTHER_ROWS),
+    ("WITH s AS (TABLE bans) SELECT u.id FROM users u JOIN s a ON a.user_id = u.id JOIN s b ON b.user_number = u.id", WITH_BANS, OTHER_ROWS),
+    ("WITH s AS (TABLE bans) SELECT id FROM users JOIN (SELECT user_id n FROM s UNION SELECT user_number FROM s) t ON n = id", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users JOIN (SELECT user_id FROM bans UNION ALL SELECT user_id FROM strikes) t ON user_id = id", WITH_STRIKES, ""),
+    ("SELECT id FROM users JOIN (SELECT user_id FROM bans ORDER BY id OFFSET 1) b ON user_id = id", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users WHERE id = ALL (SELECT user_id FROM bans)", WITH_BANS, OTHER_ROWS),
+    ("SELECT id FROM users JOIN (SELECT coalesce(b.user_id, s.user_id) n FROM bans b, strikes s) t ON n = id", WITH_STRIKES, OTHER_ROWS),
     ("WITH RECURSIVE r (n) AS (SELECT 1 UNION SELECT n FROM r) SELECT id FROM users, r", BY_ID, ""),
     ("SELECT u.id FROM users u JOIN bans ON user_text = u.id::text", "users = 'id'\nbans = 'user_text'", ""),
 ];

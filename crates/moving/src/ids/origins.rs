@@ -15,20 +15,35 @@ pub(super) struct Read {
     pub(super) item: usize,
     /// `None`: the item is a view, or a query of `WITH`.
     pub(super) column: Option<Column>,
+    /// The number of the column that such an item gives out. 0 for a table.
+    pub(super) output: u32,
 }
+
+/// Stands for the column of a constant.
+const CONSTANT: Column = (0, 0);
 
 /// What an expression passes on. `None`: it computes its value.
 type Origins = Option<BTreeSet<Read>>;
 
-/// Two columns that a query compares with `=`.
+/// Two values that a query compares with `=`.
 pub(super) struct Compared {
-    pub(super) reads: (Read, Read),
+    /// In each row, a side has the value of one of its columns.
+    pub(super) sides: [BTreeSet<Read>; 2],
     /// The OIDs of the operator and of its collation.
     pub(super) operator: u32,
     pub(super) collation: u32,
     /// For each side, whether only its rows that pass are read. That is not so beside `OR`, for the
     /// side that an outer join keeps, or for a query around this one.
     pub(super) restricts: [bool; 2],
+}
+
+impl Compared {
+    /// The columns that may be equal.
+    pub(super) fn pairs(&self) -> impl Iterator<Item = (Read, Read)> {
+        let [left, right] = &self.sides;
+        left.iter()
+            .flat_map(move |one| right.iter().map(move |other| (*one, *other)))
+    }
 }
 
 /// What an item of `FROM` names.
@@ -81,6 +96,8 @@ type Scope<'s> = [&'s Tree<'s>];
 
 /// `PARAM_SUBLINK`: a parameter that stands for a column of the subquery in `x IN (SELECT …)`.
 const OF_SUBLINK: u32 = 2;
+/// `x = ALL (SELECT …)`.
+const ALL_SUBLINK: u32 = 1;
 /// `COERCE_EXPLICIT_CAST` and `COERCE_IMPLICIT_CAST`: the call of a function is a cast.
 const CASTS: [u32; 2] = [1, 2];
 /// `JOIN_LEFT` and `JOIN_RIGHT`.
@@ -95,6 +112,8 @@ pub(super) struct Queries<'s> {
     equalities: &'s BTreeMap<u32, String>,
     /// The outputs that are being followed. A recursive query leads back to one of them.
     open: Vec<(&'s Tree<'s>, u32)>,
+    /// The number of `COALESCE`s that were followed, apart from those that `FULL JOIN` makes.
+    choices: usize,
 }
 
 impl<'s> Queries<'s> {
@@ -104,6 +123,7 @@ impl<'s> Queries<'s> {
             views,
             equalities,
             open,
+            choices: 0,
         }
     }
 
@@ -130,23 +150,24 @@ impl<'s> Queries<'s> {
     fn visit(&mut self, scope: &Scope<'s>, around: Around<'s>, node: &'s Tree<'s>, found: &mut Found<'s>) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
             let collation = node.number("inputcollid").unwrap_or_default();
-            let is_plain = node.list("args").all(|side| side.word != "COALESCEEXPR");
-            let restricts = |at| {
+            let before = self.choices;
+            let sides: Vec<_> = node
+                .list("args")
+                .map(|side| self.of(scope, around.sublink, side))
+                .collect();
+            let is_plain = self.choices == before;
+            let restricts = [0, 1].map(|at| {
                 node.list("args")
                     .nth(at)
                     .is_some_and(|side| is_plain && around.restricts(side))
-            };
-            let restricts = [0, 1].map(restricts);
-            let sides = node.list("args").map(|side| self.of(scope, around.sublink, side));
-            if let [Some(left), Some(right)] = &sides.collect::<Vec<_>>()[..] {
-                for one in left {
-                    found.compared.extend(right.iter().map(|other| Compared {
-                        reads: (*one, *other),
-                        operator,
-                        collation,
-                        restricts,
-                    }));
-                }
+            });
+            if let Ok([Some(left), Some(right)]) = <[_; 2]>::try_from(sides) {
+                found.compared.push(Compared {
+                    sides: [left, right],
+                    operator,
+                    collation,
+                    restricts,
+                });
             }
         }
         let says = |field: &str, word: &str| node.get(field).is_some_and(|value| value.word == word);
@@ -165,7 +186,9 @@ impl<'s> Queries<'s> {
             is_recursive: around.is_recursive || says("cterecursive", "true"),
             sublink: node.get("subselect").or(around.sublink),
             is_required: match node.word {
-                "FROMEXPR" | "JOINEXPR" | "SUBLINK" => true,
+                "FROMEXPR" | "JOINEXPR" => true,
+                // The rows that differ decide `= ALL`.
+                "SUBLINK" => node.number("subLinkType") != Some(ALL_SUBLINK),
                 "" => around.is_required,
                 _ => around.is_required && says("boolop", "and"),
             },
@@ -192,7 +215,12 @@ impl<'s> Queries<'s> {
             .is_some_and(|form| CASTS.contains(&form));
         match value.word {
             "VAR" => self.of_variable(scope, value),
-            "CONST" => Some(BTreeSet::new()),
+            "CONST" if value.get("constisnull").is_some_and(|is| is.word == "true") => Some(BTreeSet::new()),
+            "CONST" => Some(BTreeSet::from([Read {
+                item: address(value),
+                column: Some(CONSTANT),
+                output: 0,
+            }])),
             "PARAM" if value.number("paramkind") == Some(OF_SUBLINK) => {
                 self.of_output(scope, sublink?, value.number("paramid")?)
             }
@@ -201,7 +229,10 @@ impl<'s> Queries<'s> {
             }
             // A cast with more arguments has a length, and may cut its value off.
             "FUNCEXPR" if is_cast && arguments().count() == 1 => self.of(scope, sublink, arguments().next()?),
-            "COALESCEEXPR" => union(arguments().map(|one| self.of(scope, sublink, one))),
+            "COALESCEEXPR" => {
+                self.choices += 1;
+                union(arguments().map(|one| self.of(scope, sublink, one)))
+            }
             _ => None,
         }
     }
@@ -210,18 +241,26 @@ impl<'s> Queries<'s> {
         let scope = outer(scope, variable.number("varlevelsup")?)?;
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
-        let read = |column| {
+        let read = |column: Option<Column>| {
             Some(BTreeSet::from([Read {
                 item: address(source),
                 column,
+                output: if column.is_some() { 0 } else { number },
             }]))
         };
         if let Some(query) = source.get("subquery") {
             self.of_output(scope, query, number)
         } else if let Some(values) = source.get("joinaliasvars").or(source.get("groupexprs")) {
-            self.of(scope, None, values.item(number)?)
+            match values.item(number)? {
+                both if both.word == "COALESCEEXPR" && source.get("joinaliasvars").is_some() => {
+                    union(both.list("args").map(|one| self.of(scope, None, one)))
+                }
+                value => self.of(scope, None, value),
+            }
         } else if let Some(rows) = source.get("values_lists") {
-            union(rows.parts().map(|row| self.of(scope, None, row.item(number)?)))
+            // Its rows would pair each row around it with several values.
+            let has_columns = rows.item(2).is_some() && rows.find(&|node| node.word == "VAR").is_some();
+            union(rows.parts().map(|row| self.of(scope, None, row.item(number)?))).filter(|_| !has_columns)
         } else if let Some(name) = source.get("ctename") {
             let scope = outer(scope, source.number("ctelevelsup")?)?;
             let is_named = |one: &&Tree<'_>| one.get("ctename").is_some_and(|own| own.word == name.word);
@@ -251,6 +290,7 @@ impl<'s> Queries<'s> {
             Some(_) => {
                 let branches = query.list("rtable").filter_map(|source| source.get("subquery"));
                 union(branches.map(|branch| self.of_output(&scope, branch, number)))
+                    .filter(|_| !gives_out_outer(query))
             }
             None => self.of(&scope, None, value),
         };
@@ -265,11 +305,24 @@ fn mixes_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
         let mut keys = owner.list(clause);
         !keys.any(|key| key.number("tleSortGroupRef") == output.number("ressortgroupref"))
     };
-    query.get("limitCount").is_some()
+    query.get("limitCount").or(query.get("limitOffset")).is_some()
         || (query.get("distinctClause").is_some() && lacks_it(query, "distinctClause"))
         || query
             .list("windowClause")
             .any(|window| lacks_it(window, "partitionClause"))
+}
+
+/// Whether a part of a query gives out a column of a query around that part. In a union, a
+/// condition on the result then says nothing about that column's row.
+fn gives_out_outer(query: &Tree<'_>) -> bool {
+    let is_outer = |node: &Tree<'_>| node.word == "VAR" && node.number("varlevelsup") > Some(0);
+    let gives_it = |node: &Tree<'_>| {
+        let mut outputs = node.list("targetList").chain(node.list("values_lists"));
+        outputs.any(|output| {
+            output.find(&|inner| inner.word == "SUBLINK").is_none() && output.find(&is_outer).is_some()
+        })
+    };
+    query.find(&gives_it).is_some()
 }
 
 fn address(node: &Tree<'_>) -> usize {
