@@ -13,11 +13,11 @@ stopped: false
 # A job that runs `holdfast backup restore` on the volume of one node.
 restore: {}
 #  node: 10
-#  # The ID of the cluster that made the backups. Required if the place has those of several.
+#  # The ID of the cluster that made the backups. Default: the newest generation.
 #  cluster: 5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11
 #  # Default: the place in `backup`.
 #  place: s3://BUCKET/PREFIX
-#  args: [--to-time, "2026-01-31T14:32:10Z"]
+#  args: [--replace, --to-time, "2026-01-31T14:32:10Z"]
 # A job that runs `holdfast recover` on the volume of a node that is left.
 recover: {}
 #  node: 20
@@ -25,7 +25,7 @@ recover: {}
 #  directory: data
 #  # All other members. Without this, the job only reports what the node has.
 #  lost: [10, 30]
-#  args: []
+#  args: [--replace]
 
 image:
   # Required: where you have pushed the image of cluster/Containerfile.

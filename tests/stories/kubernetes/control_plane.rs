@@ -233,6 +233,7 @@ async fn no_rollback_founds_a_cluster() {
     let mut after = |steps: &[&str]| {
         for step in steps {
             match step.split_once(' ').unwrap() {
+                ("failing", verb) => assert_eq!(machines.helm.release(verb, NO_BUCKET).code, Some(1)),
                 ("release", verb) => drop(succeeded(machines.helm.release(verb, NO_BUCKET))),
                 (program, args) => drop(
                     machines
@@ -241,7 +242,9 @@ async fn no_rollback_founds_a_cluster() {
                 ),
             }
         }
-        assert_eq!(names(&machines.helm, "jobs"), "job.batch/holdfast-init\n");
+        assert!(names(&machines.helm, "jobs").contains("job.batch/holdfast-init\n"));
+        // The job that the server has may differ from the one that was rendered without it.
+        machines.take_job(&get(&machines.helm, "jobs"), "holdfast-init");
         machines.stored = get(&machines.helm, "secrets,configmaps");
         succeeded(machines.run_job("init")).stdout
     };
@@ -259,8 +262,34 @@ async fn no_rollback_founds_a_cluster() {
         let log = after(steps);
         assert!(log.contains("nothing is founded"), "{steps:?}: {log}");
     }
-    // The nodes are still empty, and a new release founds again.
+    // The claims may have data under another `dataDirectory`.
     let log = after(&[uninstall, install]);
+    assert!(
+        log.contains("has left its claims, so nothing is founded"),
+        "{log}"
+    );
+    // No hook can end here, so these upgrades fail in theirs. Helm then prunes revision 2.
+    let failing = "failing upgrade --timeout=1s --history-max=2";
+    let clear = "kubectl delete pvc,pods --all --force";
+    let unprotect = "kubectl patch pvc data-holdfast-a-10 data-holdfast-b-20 data-holdfast-c-30 \
+                     --patch={\"metadata\":{\"finalizers\":null}}";
+    let anew = [uninstall, unprotect, clear, install];
+    let log = after(
+        &[
+            &anew[..],
+            &[
+                failing,
+                failing,
+                failing,
+                "kubectl delete job holdfast-init",
+                rollback,
+            ],
+        ]
+        .concat(),
+    );
+    assert!(log.contains("not the first installation"), "{log}");
+    // The nodes are still empty, and a new release without claims founds again.
+    let log = after(&anew);
     assert!(log.contains("created cluster"), "{log}");
 }
 

@@ -254,6 +254,15 @@ impl Machines {
         Some(items.map(|item| (text(&item["path"]), has(item))).collect())
     }
 
+    /// Replaces a rendered job with the one of this name among those of an API server.
+    pub(super) fn take_job(&mut self, jobs: &[Value], name: &str) {
+        let command = "/spec/template/spec/containers/0/command";
+        let stored = named(jobs, "Job", name).pointer(command).unwrap();
+        let is_it = |one: &&mut Value| one["kind"] == "Job" && one["metadata"]["name"] == name;
+        let rendered = self.objects.iter_mut().find(is_it).unwrap();
+        rendered.pointer_mut(command).unwrap().clone_from(stored);
+    }
+
     /// Runs the pod of the Job or CronJob whose name begins like this, after that of the release.
     pub(super) fn run_job(&self, name: &str) -> CommandOutput {
         let name = format!("holdfast-{name}");

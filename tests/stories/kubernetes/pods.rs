@@ -75,7 +75,10 @@ async fn nodes_found_a_cluster_join_it_and_return_without_their_volume() {
     .await;
 
     // A voter, a replica, and a node that is no member any more.
-    succeeded(machines.exec(10, "cluster remove 40"));
+    let removed = machines.exec(10, "cluster remove 40");
+    // The call may go through node 40, which stops at once. Its outcome is then unknown.
+    assert!(matches!(removed.code, Some(0 | 6)), "{}", removed.stderr);
+    machines.has_members(&[10, 20, 30], &[110]).await;
     for id in [30, 40, 110] {
         machines.lose(id);
         machines.start(id);

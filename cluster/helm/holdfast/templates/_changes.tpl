@@ -4,6 +4,7 @@ and refuses changes that would part nodes from their data. `helm template` sees 
 Gives JSON:
 
   removesPods   whether the same cluster goes on with fewer of its pods
+  hasClaims     whether the release has any claims
   strayClaims   the claims that no node of the layout uses
 */}}
 {{- define "holdfast.changes" -}}
@@ -36,6 +37,15 @@ Gives JSON:
         {{- fail (printf "node %d has its data in the claim %s, so its group must keep the name %s instead of %s" (int .id) $name $group .group) -}}
       {{- end -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* A claim that was made by hand, as from a snapshot, may lack the labels. */ -}}
+{{- $hasClaims := not (empty $ours.PersistentVolumeClaim) -}}
+{{- $pattern := printf "^data-%s-.+-[0-9]+$" $root.Release.Name -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace "").items -}}
+  {{- if and (regexMatch $pattern .metadata.name) (not (dig "labels" "app.kubernetes.io/instance" "" .metadata)) -}}
+    {{- $hasClaims = true -}}
   {{- end -}}
 {{- end -}}
 
@@ -77,5 +87,5 @@ Gives JSON:
   {{- end -}}
   {{- if and $sameDir (lt $kept $count) }}{{ $removesPods = true }}{{ end -}}
 {{- end -}}
-{{- toJson (dict "removesPods" $removesPods "strayClaims" $stray) -}}
+{{- toJson (dict "removesPods" $removesPods "strayClaims" $stray "hasClaims" $hasClaims) -}}
 {{- end -}}

@@ -4,24 +4,37 @@ once the pods are ready, and Helm would wait for the pods of all other regions.
 
 A rollback renders nothing, and creates the job of revision 1 again. So the job itself looks for
 signs of a later revision. Helm stores the record of revision 2 before it changes anything. It
-prunes old records, so upgrades also leave a ConfigMap that no rollback deletes.
+prunes old records, so upgrades also leave a ConfigMap that no rollback deletes. An upgrade or
+a rollback that fails in a hook never gets that far, so its first hook leaves another one.
+
+An installation that finds claims of its release is not the first one either.
 */ -}}
 {{- $layout := include "holdfast.layout" . | fromJson }}
 {{- /* No group has a dot in its name. */}}
 {{- $upgraded := printf "%s.upgraded" .Release.Name }}
-{{- if or .Release.IsUpgrade (lookup "v1" "ConfigMap" .Release.Namespace $upgraded) }}
+{{- $upgrading := printf "%s.upgrading" .Release.Name }}
+{{- $marks := dict $upgrading (dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-100") }}
+{{- if .Release.IsUpgrade }}{{ $_ := set $marks $upgraded (dict "helm.sh/resource-policy" "keep") }}{{ end }}
+{{- range $name, $annotations := $marks }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ $upgraded }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
-  annotations:
-{{- if .Release.IsUpgrade }}
-    helm.sh/resource-policy: keep
+  name: {{ $name }}
+  labels: {{- include "holdfast.labels" $ | nindent 4 }}
+  annotations: {{- toYaml $annotations | nindent 4 }}
 data:
   release: This keeps a rollback from founding an empty cluster. Do not delete it.
-{{- else }}
+{{- end }}
+{{- range $name := list $upgraded $upgrading }}
+{{- if and $.Release.IsInstall (lookup "v1" "ConfigMap" $.Release.Namespace $name) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "holdfast.labels" $ | nindent 4 }}
+  annotations:
     # An uninstalled release has left it. This hook deletes it.
     helm.sh/hook: pre-install
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -32,13 +45,14 @@ data:
   {{- if eq .role "voter" }}{{ $founders = append $founders (printf "%s:7200" .host) }}{{ end }}
 {{- end }}
 {{- if and .Release.IsInstall .Values.init $founders (not $layout.stopped) }}
-{{- with (include "holdfast.changes" (list . $layout) | fromJson).strayClaims }}
+{{- $found := include "holdfast.changes" (list . $layout) | fromJson }}
+{{- with $found.strayClaims }}
   {{- fail (printf "an earlier installation has left claims that no group uses (%s), so this one might found a second cluster: use its groups, or set init=false" (join ", " .)) }}
 {{- end }}
 {{- $args := list "cluster" "init" "--wait" "1h" "--admin-endpoints" (join "," $founders) }}
 {{- $record := printf "sh.helm.release.v1.%s.v2" .Release.Name }}
 {{- $signs := list }}
-{{- range $at, $sign := list (list "secret" $record) (list "configMap" $record) (list "configMap" $upgraded) }}
+{{- range $at, $sign := list (list "secret" $record) (list "configMap" $record) (list "configMap" $upgraded) (list "configMap" $upgrading) }}
   {{- $items := list (dict "key" "release" "path" (printf "later-revision-%d" $at)) }}
   {{- $signs = append $signs (dict (first $sign) (dict "name" (last $sign) "optional" true "items" $items)) }}
 {{- end }}
@@ -50,6 +64,10 @@ data:
   fi
 done
 exec "$0" "$@"` }}
+{{- if $found.hasClaims }}
+{{- $script = `echo "An earlier installation has left its claims, so nothing is founded."
+echo "If the nodes stay unready, check dataDirectory, or restore. For an empty cluster, run: holdfast cluster init"` }}
+{{- end }}
 {{- $job := dict "command" (list "/bin/sh" "-c" $script "holdfast") "args" $args "retries" 3 "sources" $signs }}
 ---
 apiVersion: batch/v1
