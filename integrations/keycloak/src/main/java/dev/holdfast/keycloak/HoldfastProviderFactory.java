@@ -125,6 +125,12 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
                         .getRealmsWithProviderTypeStream(UserStorageProvider.class)
                         .toList()
                         .forEach(realm -> resume(session, realm)));
+          } else if (event instanceof RealmModel.RealmPostCreateEvent created) {
+            // Keycloak does not call onCreate for the components of a realm that it imports.
+            RealmModel realm = created.getCreatedRealm();
+            components(realm)
+                .toList()
+                .forEach(model -> observeDefaults(created.getKeycloakSession(), realm, model));
           }
         });
   }

@@ -53,6 +53,34 @@ class LifecycleIT {
   }
 
   @Test
+  void aRealmThatIsCreatedWithTheProviderHasItsDefaultGroups() throws Exception {
+    keycloak.cluster.command("realm", "create", "whole");
+    var component = keycloak.component("whole", "keycloak");
+    component.remove("providerType");
+    keycloak.admin(
+        "POST",
+        "",
+        Map.of(
+            "realm",
+            "whole",
+            "enabled",
+            true,
+            "groups",
+            List.of(Map.of("name", "basic"), Map.of("name", "premium")),
+            "defaultGroups",
+            List.of("/basic"),
+            "components",
+            Map.of("org.keycloak.storage.UserStorageProvider", List.of(component))));
+    Realm whole = new Realm(keycloak, "whole", "whole");
+    whole.load(user("early"));
+    String premium = whole.admin("GET", "/group-by-path/premium", "").get("id").asText();
+    whole.admin("PUT", "/default-groups/" + premium, "");
+    assertEquals(
+        List.of("basic"),
+        whole.admin("GET", whole.path("early") + "/groups", "").findValuesAsText("name"));
+  }
+
+  @Test
   void factorsRolesAndLinksFollowAMergeAndADeletion() throws Exception {
     realm.load(user("merged"), user("survivor", "credentials", List.of()));
     realm.admin(
