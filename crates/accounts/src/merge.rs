@@ -25,7 +25,8 @@ pub struct Moved {
     pub attributes: BTreeSet<String>,
     /// The codes of restrictions.
     pub restrictions: BTreeSet<String>,
-    /// These restrictions as they were when they moved. Empty if release 0.2.0 made the merge.
+    /// The survivor's restrictions as this merge and later ones have left them. Releases 0.3.0 and
+    /// 0.4.0 noted only those that moved, and 0.2.0 none.
     pub restrictions_as_moved: Vec<Restriction>,
     /// The ids of credentials.
     pub credentials: BTreeSet<CredentialId>,

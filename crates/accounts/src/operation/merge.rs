@@ -5,7 +5,8 @@
 //! survivor until the merge is final.
 //!
 //! If the merge is undone, everything that moved goes back in its current state, unless the
-//! survivor has lost it. The survivor's legal holds then apply to both accounts.
+//! survivor has lost it. The survivor's legal holds then apply to both accounts, and so do the
+//! restrictions that were set during the merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +54,17 @@ pub(super) fn merge<V: View>(
     };
     move_credentials(draft, &survivor.id, &mut remains)?;
     move_fields(&mut after, &mut remains);
+    let own = codes(&survivor.restrictions);
+    for earlier in &mut all_remains {
+        // What an earlier merge had brought was lifted, so the same code is now another
+        // restriction.
+        earlier.moved.restrictions.retain(|code| own.contains(code));
+        note_brought(
+            &mut earlier.moved.restrictions_as_moved,
+            &survivor.restrictions,
+            &after.restrictions,
+        );
+    }
     at_most(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
     let mut emptied = other.emptied();
     emptied.merge = Some(Merge {
@@ -137,9 +149,24 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
     let (kept, moved): (Vec<_>, Vec<_>) = all.partition(|one| own.contains(&one.code));
     other.restrictions = kept;
     remains.moved.restrictions = codes(&moved);
-    remains.moved.restrictions_as_moved.clone_from(&moved);
     for one in moved.into_iter().chain(other.restrictions.clone()) {
         restriction::extend(survivor, one);
+    }
+    remains
+        .moved
+        .restrictions_as_moved
+        .clone_from(&survivor.restrictions);
+}
+
+/// What a later merge has brought to the survivor was not set on it, so it is not about an account
+/// that was merged earlier. `noted` are the restrictions of which that is known.
+fn note_brought(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[Restriction]) {
+    for new in after.iter().filter(|new| !before.contains(new)) {
+        let old = before.iter().find(|old| old.code == new.code);
+        if old.is_none_or(|old| noted.contains(old)) {
+            noted.retain(|one| one.code != new.code);
+            noted.push(new.clone());
+        }
     }
 }
 
@@ -177,14 +204,14 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
     items::undo_merge(draft, &before.id, &survivor.id)?;
     consent::undo_merge(draft, &before.id, &survivor.id)?;
     let remains = all_remains.remove(at);
-    store_remains(draft, &survivor.id, all_remains.clone());
     if remains.activity != LoginActivity::default() {
         let activity = Row::Activity(remains.activity.clone());
         draft.put(RowKey::Activity(before.id.clone()), activity);
     }
     return_credentials(draft, &survivor.id, &remains)?;
     let mut rest = survivor.clone();
-    let mut after = returned(&mut rest, remains, &all_remains);
+    let mut after = returned(&mut rest, remains, &mut all_remains, before.update_time);
+    store_remains(draft, &survivor.id, all_remains);
     // The survivor's holds also covered the data that goes back. Without them, the data could now
     // be purged.
     after.legal_holds.clone_from(&rest.legal_holds);
@@ -220,7 +247,7 @@ fn return_credentials<V: View>(
 
 /// The account after the merge is undone. Removes from the survivor what goes back. `others` are
 /// the accounts that stay merged into it.
-fn returned(survivor: &mut Account, remains: Remains, others: &[Remains]) -> Account {
+fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], merge_time: Millis) -> Account {
     let Remains {
         mut account, moved, ..
     } = remains;
@@ -242,15 +269,22 @@ fn returned(survivor: &mut Account, remains: Remains, others: &[Remains]) -> Acc
     }
     for one in std::mem::take(&mut survivor.restrictions) {
         let goes_back = moved.restrictions.contains(&one.code);
-        // Then it is about the survivor, too: it was set anew, or another merged account has it.
         let mut as_moved = moved.restrictions_as_moved.iter();
-        let mut of_others = others.iter().flat_map(|other| &other.account.restrictions);
-        let is_shared = as_moved.any(|then| then.code == one.code && *then != one)
-            || of_others.any(|other| other.code == one.code);
-        if !goes_back || is_shared {
+        // Earlier releases did not note the survivor's own restrictions.
+        let is_set_anew = match as_moved.find(|then| then.code == one.code) {
+            Some(then) => *then != one,
+            None => !goes_back && one.create_time >= merge_time,
+        };
+        let has_code = |other: &&mut Remains| codes(&other.account.restrictions).contains(&one.code);
+        if !goes_back || is_set_anew {
+            survivor.restrictions.push(one.clone());
+        } else if let Some(other) = others.iter_mut().find(has_code) {
+            // It stays for that account, and leaves with it.
+            other.moved.restrictions.insert(one.code.clone());
             survivor.restrictions.push(one.clone());
         }
-        if goes_back {
+        // Whoever has set it has meant the person who held both accounts.
+        if goes_back || is_set_anew {
             restriction::extend(&mut account, one);
         }
     }
