@@ -5,6 +5,7 @@ mod bucket;
 mod clouds;
 mod continued;
 mod founding;
+mod generations;
 mod keys;
 mod left_out;
 pub(crate) mod moments;
@@ -286,10 +287,15 @@ async fn a_damaged_backup_and_a_wrong_directory_are_refused() {
     special_state(&cluster).await;
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().to_str().unwrap();
-    for name in ["good", "bad"] {
+    for name in ["good", "bad", "wrong"] {
         backup(&cluster, &["create", place, "--name", name]).await.json();
     }
     damage(&folder.path().join("bad/rows-00000"));
+    // Only the whole copy shows this damage.
+    let path = folder.path().join("wrong/manifest.json");
+    let mut manifest: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    manifest["shards"][0]["rows_digest"] = "a".repeat(64).into();
+    fs::write(path, manifest.to_string()).unwrap();
     let refused = backup(&cluster, &["verify", place, "bad"]).await;
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     assert!(refused.stderr.contains("rows-00000"), "{}", refused.stderr);
@@ -298,7 +304,9 @@ async fn a_damaged_backup_and_a_wrong_directory_are_refused() {
     let mut new = Cluster::lay_out(Options::one_node());
     let config = new.config_path(1);
     let restore = |name| ["restore", place, name, "--config", config.to_str().unwrap()];
-    assert_eq!(backup(&new, &restore("bad")).await.code, Some(1));
+    for name in ["bad", "wrong"] {
+        assert_eq!(backup(&new, &restore(name)).await.code, Some(1));
+    }
     let (status, output) = new.expect_refusal(1);
     assert_eq!(status.code(), Some(9), "{output}");
     assert!(output.contains("was not completed"), "{output}");

@@ -3,6 +3,7 @@
 mod as_if;
 mod halfway;
 mod kinds;
+mod markets;
 mod moves;
 mod order;
 mod refusals;
@@ -219,4 +220,7 @@ async fn the_commands_of_the_page_repair_a_job() {
     assert_eq!(stage.count("attributes.plan=gold").await, 2);
     stage.ok("UNDO --by-actor second --account ada --apply").await;
     assert_eq!(stage.count("attributes.plan!=gold").await, 1);
+    // The undo of the undo has brought the job's value back.
+    let again = stage.ends(7, "UNDO --by-actor rename-plan --apply").await;
+    assert_eq!(conflicts(&again.stdout), [["ada", "attributes.plan", "CHANGED"]]);
 }

@@ -18,6 +18,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   privacy           sealed secrets, purpose keys, and a pass over five million accounts
   regions           read replicas at 80 and 150 ms of round trip, in network namespaces
   move              a move from a live PostgreSQL, and back
+  restore           refusals, the plan for a million later bans, and their repetition
   undo              undoing a large job, and logins beside it
   ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 17 and Maven
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow

@@ -208,6 +208,9 @@ const (
 	// The clocks of the nodes have leapt together, or time has passed while no node ran. What cannot
 	// be undone is held back. The message gives the size of the leap, and what to do.
 	AlarmKind_ALARM_KIND_CLOCK_LEAPT AlarmKind = 24
+	// A restore has replaced this cluster, so it takes no writes. Or its backup place says so in a
+	// file that cannot be trusted, and it goes on. The message says which.
+	AlarmKind_ALARM_KIND_CLUSTER_REPLACED AlarmKind = 25
 )
 
 // Enum value maps for AlarmKind.
@@ -238,6 +241,7 @@ var (
 		22: "ALARM_KIND_RETENTION_BEHIND",
 		23: "ALARM_KIND_DUTY_STUCK",
 		24: "ALARM_KIND_CLOCK_LEAPT",
+		25: "ALARM_KIND_CLUSTER_REPLACED",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -265,6 +269,7 @@ var (
 		"ALARM_KIND_RETENTION_BEHIND":           22,
 		"ALARM_KIND_DUTY_STUCK":                 23,
 		"ALARM_KIND_CLOCK_LEAPT":                24,
+		"ALARM_KIND_CLUSTER_REPLACED":           25,
 	}
 )
 
@@ -3581,6 +3586,8 @@ type GetOverviewResponse struct {
 	// Whether `stopped_callers` and `NodeLoad.callers` are withheld. The console does that if the
 	// node asks its clients for certificates, but not those who open the console.
 	CallersHidden bool `protobuf:"varint,9,opt,name=callers_hidden,json=callersHidden,proto3" json:"callers_hidden,omitempty"`
+	// When each of the `stopped_callers` was stopped. It is withheld with them.
+	StopTimes     map[string]*timestamppb.Timestamp `protobuf:"bytes,10,rep,name=stop_times,json=stopTimes,proto3" json:"stop_times,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3676,6 +3683,13 @@ func (x *GetOverviewResponse) GetCallersHidden() bool {
 		return x.CallersHidden
 	}
 	return false
+}
+
+func (x *GetOverviewResponse) GetStopTimes() map[string]*timestamppb.Timestamp {
+	if x != nil {
+		return x.StopTimes
+	}
+	return nil
 }
 
 // The size and the share of a realm.
@@ -4150,7 +4164,11 @@ type CallerLoad struct {
 	// When its first write here began to be counted, up to a second early.
 	FirstTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=first_time,json=firstTime,proto3" json:"first_time,omitempty"`
 	// When it last tried to write, up to a second early.
-	LastTime      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
+	LastTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
+	// When a write of it last succeeded, up to a second early. Unset: none has since `first_time`.
+	LastSuccessTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_success_time,json=lastSuccessTime,proto3" json:"last_success_time,omitempty"`
+	// The actors of its last calls, newest first. At most three.
+	Actors        []string `protobuf:"bytes,8,rep,name=actors,proto3" json:"actors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4223,6 +4241,20 @@ func (x *CallerLoad) GetFirstTime() *timestamppb.Timestamp {
 func (x *CallerLoad) GetLastTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.LastTime
+	}
+	return nil
+}
+
+func (x *CallerLoad) GetLastSuccessTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastSuccessTime
+	}
+	return nil
+}
+
+func (x *CallerLoad) GetActors() []string {
+	if x != nil {
+		return x.Actors
 	}
 	return nil
 }
@@ -5062,7 +5094,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"kept_state\x18\v \x01(\tR\tkeptState\x12\x1e\n" +
 	"\broot_key\x18\f \x01(\tH\x00R\arootKey\x88\x01\x01B\v\n" +
 	"\t_root_key\"\x14\n" +
-	"\x12GetOverviewRequest\"\x96\x03\n" +
+	"\x12GetOverviewRequest\"\xc0\x04\n" +
 	"\x13GetOverviewResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -5076,7 +5108,13 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\vrealm_count\x18\a \x01(\x04R\n" +
 	"realmCount\x12'\n" +
 	"\x0fstopped_callers\x18\b \x03(\tR\x0estoppedCallers\x12%\n" +
-	"\x0ecallers_hidden\x18\t \x01(\bR\rcallersHidden\"\xfa\x01\n" +
+	"\x0ecallers_hidden\x18\t \x01(\bR\rcallersHidden\x12N\n" +
+	"\n" +
+	"stop_times\x18\n" +
+	" \x03(\v2/.holdfast.v1.GetOverviewResponse.StopTimesEntryR\tstopTimes\x1aX\n" +
+	"\x0eStopTimesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05value:\x028\x01\"\xfa\x01\n" +
 	"\rRealmOverview\x12\x19\n" +
 	"\brealm_id\x18\x01 \x01(\tR\arealmId\x12\x18\n" +
 	"\acounted\x18\x02 \x01(\bR\acounted\x12\x1a\n" +
@@ -5116,7 +5154,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\tcpu_cores\x18\x06 \x01(\x01H\x01R\bcpuCores\x88\x01\x01B\x0f\n" +
 	"\r_memory_bytesB\f\n" +
 	"\n" +
-	"_cpu_cores\"\x8c\x02\n" +
+	"_cpu_cores\"\xec\x02\n" +
 	"\n" +
 	"CallerLoad\x12\x16\n" +
 	"\x06caller\x18\x01 \x01(\tR\x06caller\x12*\n" +
@@ -5125,7 +5163,9 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x06writes\x18\x04 \x01(\x04R\x06writes\x129\n" +
 	"\n" +
 	"first_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tfirstTime\x127\n" +
-	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\"\x80\x02\n" +
+	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12F\n" +
+	"\x11last_success_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x0flastSuccessTime\x12\x16\n" +
+	"\x06actors\x18\b \x03(\tR\x06actors\"\x80\x02\n" +
 	"\n" +
 	"MethodLoad\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12(\n" +
@@ -5176,7 +5216,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\x8e\x06\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xaf\x06\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -5203,7 +5243,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x1cALARM_KIND_SHARE_NEARLY_USED\x10\x15\x12\x1f\n" +
 	"\x1bALARM_KIND_RETENTION_BEHIND\x10\x16\x12\x19\n" +
 	"\x15ALARM_KIND_DUTY_STUCK\x10\x17\x12\x1a\n" +
-	"\x16ALARM_KIND_CLOCK_LEAPT\x10\x18*\xb1\x01\n" +
+	"\x16ALARM_KIND_CLOCK_LEAPT\x10\x18\x12\x1f\n" +
+	"\x1bALARM_KIND_CLUSTER_REPLACED\x10\x19*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +
@@ -5251,7 +5292,7 @@ func file_holdfast_v1_cluster_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_cluster_service_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_holdfast_v1_cluster_service_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(MemberRole)(0),                    // 0: holdfast.v1.MemberRole
 	(ServingState)(0),                  // 1: holdfast.v1.ServingState
@@ -5318,148 +5359,152 @@ var file_holdfast_v1_cluster_service_proto_goTypes = []any{
 	(*SetLogLevelResponse)(nil),        // 62: holdfast.v1.SetLogLevelResponse
 	(*RecordBackupRequest)(nil),        // 63: holdfast.v1.RecordBackupRequest
 	(*RecordBackupResponse)(nil),       // 64: holdfast.v1.RecordBackupResponse
-	(*Location)(nil),                   // 65: holdfast.v1.Location
-	(*timestamppb.Timestamp)(nil),      // 66: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 67: google.protobuf.Duration
-	(*RequestContext)(nil),             // 68: holdfast.v1.RequestContext
-	(*Consistency)(nil),                // 69: holdfast.v1.Consistency
+	nil,                                // 65: holdfast.v1.GetOverviewResponse.StopTimesEntry
+	(*Location)(nil),                   // 66: holdfast.v1.Location
+	(*timestamppb.Timestamp)(nil),      // 67: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 68: google.protobuf.Duration
+	(*RequestContext)(nil),             // 69: holdfast.v1.RequestContext
+	(*Consistency)(nil),                // 70: holdfast.v1.Consistency
 }
 var file_holdfast_v1_cluster_service_proto_depIdxs = []int32{
 	0,   // 0: holdfast.v1.Member.role:type_name -> holdfast.v1.MemberRole
 	5,   // 1: holdfast.v1.Member.addresses:type_name -> holdfast.v1.MemberAddresses
-	65,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
+	66,  // 2: holdfast.v1.Member.location:type_name -> holdfast.v1.Location
 	6,   // 3: holdfast.v1.Membership.members:type_name -> holdfast.v1.Member
 	10,  // 4: holdfast.v1.GetStatusResponse.node:type_name -> holdfast.v1.NodeStatus
 	17,  // 5: holdfast.v1.GetStatusResponse.shards:type_name -> holdfast.v1.ShardStatus
 	1,   // 6: holdfast.v1.NodeStatus.serving:type_name -> holdfast.v1.ServingState
-	66,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
+	67,  // 7: holdfast.v1.NodeStatus.start_time:type_name -> google.protobuf.Timestamp
 	5,   // 8: holdfast.v1.NodeStatus.addresses:type_name -> holdfast.v1.MemberAddresses
 	15,  // 9: holdfast.v1.NodeStatus.disk:type_name -> holdfast.v1.DiskStatus
 	16,  // 10: holdfast.v1.NodeStatus.alarms:type_name -> holdfast.v1.Alarm
 	14,  // 11: holdfast.v1.NodeStatus.watches:type_name -> holdfast.v1.WatchStatus
-	66,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
+	67,  // 12: holdfast.v1.NodeStatus.log_archive_time:type_name -> google.protobuf.Timestamp
 	13,  // 13: holdfast.v1.NodeStatus.privacy:type_name -> holdfast.v1.NodePrivacy
 	11,  // 14: holdfast.v1.NodeStatus.duties:type_name -> holdfast.v1.DutyStatus
 	12,  // 15: holdfast.v1.NodeStatus.logs:type_name -> holdfast.v1.LogReach
-	66,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
-	66,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
-	67,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
-	67,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
-	66,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
-	67,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
+	67,  // 16: holdfast.v1.DutyStatus.success_time:type_name -> google.protobuf.Timestamp
+	67,  // 17: holdfast.v1.DutyStatus.error_time:type_name -> google.protobuf.Timestamp
+	68,  // 18: holdfast.v1.LogReach.reach:type_name -> google.protobuf.Duration
+	68,  // 19: holdfast.v1.LogReach.retention:type_name -> google.protobuf.Duration
+	67,  // 20: holdfast.v1.NodePrivacy.oldest_unclean_time:type_name -> google.protobuf.Timestamp
+	68,  // 21: holdfast.v1.WatchStatus.lag:type_name -> google.protobuf.Duration
 	2,   // 22: holdfast.v1.Alarm.kind:type_name -> holdfast.v1.AlarmKind
-	66,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
+	67,  // 23: holdfast.v1.Alarm.raise_time:type_name -> google.protobuf.Timestamp
 	3,   // 24: holdfast.v1.ShardStatus.role:type_name -> holdfast.v1.ReplicaRole
-	66,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
-	67,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
+	67,  // 25: holdfast.v1.ShardStatus.log_time:type_name -> google.protobuf.Timestamp
+	68,  // 26: holdfast.v1.ShardStatus.staleness:type_name -> google.protobuf.Duration
 	7,   // 27: holdfast.v1.ShardStatus.membership:type_name -> holdfast.v1.Membership
 	19,  // 28: holdfast.v1.ShardStatus.progress:type_name -> holdfast.v1.MemberProgress
 	18,  // 29: holdfast.v1.ShardStatus.membership_change:type_name -> holdfast.v1.MembershipChange
-	66,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
-	67,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
+	67,  // 30: holdfast.v1.ShardStatus.finalize_time:type_name -> google.protobuf.Timestamp
+	68,  // 31: holdfast.v1.MemberProgress.last_heard:type_name -> google.protobuf.Duration
 	20,  // 32: holdfast.v1.MemberProgress.snapshot:type_name -> holdfast.v1.SnapshotProgress
 	4,   // 33: holdfast.v1.SnapshotProgress.step:type_name -> holdfast.v1.SnapshotStep
-	67,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
-	68,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
+	68,  // 34: holdfast.v1.SnapshotProgress.time_left:type_name -> google.protobuf.Duration
+	69,  // 35: holdfast.v1.InitClusterRequest.context:type_name -> holdfast.v1.RequestContext
 	5,   // 36: holdfast.v1.AddLearnerRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	68,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 37: holdfast.v1.AddLearnerRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 38: holdfast.v1.AddLearnerResponse.membership:type_name -> holdfast.v1.Membership
-	68,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 39: holdfast.v1.PromoteMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 40: holdfast.v1.PromoteMemberResponse.membership:type_name -> holdfast.v1.Membership
-	68,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 41: holdfast.v1.RemoveMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 42: holdfast.v1.RemoveMemberResponse.membership:type_name -> holdfast.v1.Membership
 	5,   // 43: holdfast.v1.ReplaceMemberRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	68,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 44: holdfast.v1.ReplaceMemberRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 45: holdfast.v1.ReplaceMemberResponse.membership:type_name -> holdfast.v1.Membership
 	5,   // 46: holdfast.v1.SetMemberAddressesRequest.addresses:type_name -> holdfast.v1.MemberAddresses
-	68,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 47: holdfast.v1.SetMemberAddressesRequest.context:type_name -> holdfast.v1.RequestContext
 	7,   // 48: holdfast.v1.SetMemberAddressesResponse.membership:type_name -> holdfast.v1.Membership
-	68,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
-	68,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 49: holdfast.v1.TransferLeadershipRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 50: holdfast.v1.DrainRequest.context:type_name -> holdfast.v1.RequestContext
 	10,  // 51: holdfast.v1.DrainResponse.node:type_name -> holdfast.v1.NodeStatus
-	68,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
-	68,  // 53: holdfast.v1.ConfirmTimeRequest.context:type_name -> holdfast.v1.RequestContext
-	66,  // 54: holdfast.v1.ConfirmTimeRequest.time:type_name -> google.protobuf.Timestamp
-	67,  // 55: holdfast.v1.ConfirmTimeResponse.confirmed:type_name -> google.protobuf.Duration
-	67,  // 56: holdfast.v1.ConfirmTimeResponse.set_back:type_name -> google.protobuf.Duration
-	66,  // 57: holdfast.v1.ConfirmTimeResponse.oldest_birth_time:type_name -> google.protobuf.Timestamp
-	68,  // 58: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
-	69,  // 59: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
-	68,  // 60: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
-	68,  // 61: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 52: holdfast.v1.FinalizeUpgradeRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 53: holdfast.v1.ConfirmTimeRequest.context:type_name -> holdfast.v1.RequestContext
+	67,  // 54: holdfast.v1.ConfirmTimeRequest.time:type_name -> google.protobuf.Timestamp
+	68,  // 55: holdfast.v1.ConfirmTimeResponse.confirmed:type_name -> google.protobuf.Duration
+	68,  // 56: holdfast.v1.ConfirmTimeResponse.set_back:type_name -> google.protobuf.Duration
+	67,  // 57: holdfast.v1.ConfirmTimeResponse.oldest_birth_time:type_name -> google.protobuf.Timestamp
+	69,  // 58: holdfast.v1.TriggerSnapshotRequest.context:type_name -> holdfast.v1.RequestContext
+	70,  // 59: holdfast.v1.ExportStateRequest.consistency:type_name -> holdfast.v1.Consistency
+	69,  // 60: holdfast.v1.ExportStateRequest.context:type_name -> holdfast.v1.RequestContext
+	69,  // 61: holdfast.v1.ReleaseStateRequest.context:type_name -> holdfast.v1.RequestContext
 	47,  // 62: holdfast.v1.ExportStateResponse.header:type_name -> holdfast.v1.StateHeader
-	66,  // 63: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
-	66,  // 64: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
+	67,  // 63: holdfast.v1.StateHeader.log_time:type_name -> google.protobuf.Timestamp
+	67,  // 64: holdfast.v1.GetOverviewResponse.create_time:type_name -> google.protobuf.Timestamp
 	51,  // 65: holdfast.v1.GetOverviewResponse.nodes:type_name -> holdfast.v1.NodeOverview
 	60,  // 66: holdfast.v1.GetOverviewResponse.last_backup:type_name -> holdfast.v1.Backup
 	50,  // 67: holdfast.v1.GetOverviewResponse.realms:type_name -> holdfast.v1.RealmOverview
-	10,  // 68: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
-	17,  // 69: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
-	54,  // 70: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
-	58,  // 71: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
-	53,  // 72: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
-	52,  // 73: holdfast.v1.NodeOverview.events:type_name -> holdfast.v1.NodeEvent
-	66,  // 74: holdfast.v1.NodeEvent.event_time:type_name -> google.protobuf.Timestamp
-	66,  // 75: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
-	67,  // 76: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
-	67,  // 77: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
-	67,  // 78: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
-	67,  // 79: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
-	56,  // 80: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
-	57,  // 81: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
-	55,  // 82: holdfast.v1.NodeLoad.callers:type_name -> holdfast.v1.CallerLoad
-	66,  // 83: holdfast.v1.CallerLoad.first_time:type_name -> google.protobuf.Timestamp
-	66,  // 84: holdfast.v1.CallerLoad.last_time:type_name -> google.protobuf.Timestamp
-	67,  // 85: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
-	67,  // 86: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
-	66,  // 87: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
-	67,  // 88: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
-	59,  // 89: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
-	67,  // 90: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
-	66,  // 91: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
-	68,  // 92: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
-	60,  // 93: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
-	68,  // 94: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
-	60,  // 95: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
-	8,   // 96: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
-	21,  // 97: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
-	23,  // 98: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
-	25,  // 99: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
-	27,  // 100: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
-	29,  // 101: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
-	31,  // 102: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
-	33,  // 103: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
-	35,  // 104: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
-	37,  // 105: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
-	39,  // 106: holdfast.v1.ClusterService.ConfirmTime:input_type -> holdfast.v1.ConfirmTimeRequest
-	41,  // 107: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
-	43,  // 108: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
-	44,  // 109: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
-	48,  // 110: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
-	61,  // 111: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
-	63,  // 112: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
-	9,   // 113: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
-	22,  // 114: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
-	24,  // 115: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
-	26,  // 116: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
-	28,  // 117: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
-	30,  // 118: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
-	32,  // 119: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
-	34,  // 120: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
-	36,  // 121: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
-	38,  // 122: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
-	40,  // 123: holdfast.v1.ClusterService.ConfirmTime:output_type -> holdfast.v1.ConfirmTimeResponse
-	42,  // 124: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
-	46,  // 125: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
-	45,  // 126: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
-	49,  // 127: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
-	62,  // 128: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
-	64,  // 129: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
-	113, // [113:130] is the sub-list for method output_type
-	96,  // [96:113] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	65,  // 68: holdfast.v1.GetOverviewResponse.stop_times:type_name -> holdfast.v1.GetOverviewResponse.StopTimesEntry
+	10,  // 69: holdfast.v1.NodeOverview.status:type_name -> holdfast.v1.NodeStatus
+	17,  // 70: holdfast.v1.NodeOverview.shards:type_name -> holdfast.v1.ShardStatus
+	54,  // 71: holdfast.v1.NodeOverview.load:type_name -> holdfast.v1.NodeLoad
+	58,  // 72: holdfast.v1.NodeOverview.slow_requests:type_name -> holdfast.v1.RequestTiming
+	53,  // 73: holdfast.v1.NodeOverview.history:type_name -> holdfast.v1.LoadSample
+	52,  // 74: holdfast.v1.NodeOverview.events:type_name -> holdfast.v1.NodeEvent
+	67,  // 75: holdfast.v1.NodeEvent.event_time:type_name -> google.protobuf.Timestamp
+	67,  // 76: holdfast.v1.LoadSample.end_time:type_name -> google.protobuf.Timestamp
+	68,  // 77: holdfast.v1.LoadSample.read_p99_duration:type_name -> google.protobuf.Duration
+	68,  // 78: holdfast.v1.LoadSample.write_p99_duration:type_name -> google.protobuf.Duration
+	68,  // 79: holdfast.v1.LoadSample.staleness:type_name -> google.protobuf.Duration
+	68,  // 80: holdfast.v1.NodeLoad.window:type_name -> google.protobuf.Duration
+	56,  // 81: holdfast.v1.NodeLoad.methods:type_name -> holdfast.v1.MethodLoad
+	57,  // 82: holdfast.v1.NodeLoad.queues:type_name -> holdfast.v1.QueueStatus
+	55,  // 83: holdfast.v1.NodeLoad.callers:type_name -> holdfast.v1.CallerLoad
+	67,  // 84: holdfast.v1.CallerLoad.first_time:type_name -> google.protobuf.Timestamp
+	67,  // 85: holdfast.v1.CallerLoad.last_time:type_name -> google.protobuf.Timestamp
+	67,  // 86: holdfast.v1.CallerLoad.last_success_time:type_name -> google.protobuf.Timestamp
+	68,  // 87: holdfast.v1.MethodLoad.median_duration:type_name -> google.protobuf.Duration
+	68,  // 88: holdfast.v1.MethodLoad.p99_duration:type_name -> google.protobuf.Duration
+	67,  // 89: holdfast.v1.RequestTiming.end_time:type_name -> google.protobuf.Timestamp
+	68,  // 90: holdfast.v1.RequestTiming.duration:type_name -> google.protobuf.Duration
+	59,  // 91: holdfast.v1.RequestTiming.stages:type_name -> holdfast.v1.RequestStage
+	68,  // 92: holdfast.v1.RequestStage.duration:type_name -> google.protobuf.Duration
+	67,  // 93: holdfast.v1.Backup.state_time:type_name -> google.protobuf.Timestamp
+	69,  // 94: holdfast.v1.SetLogLevelRequest.context:type_name -> holdfast.v1.RequestContext
+	60,  // 95: holdfast.v1.RecordBackupRequest.backup:type_name -> holdfast.v1.Backup
+	69,  // 96: holdfast.v1.RecordBackupRequest.context:type_name -> holdfast.v1.RequestContext
+	60,  // 97: holdfast.v1.RecordBackupResponse.last_backup:type_name -> holdfast.v1.Backup
+	67,  // 98: holdfast.v1.GetOverviewResponse.StopTimesEntry.value:type_name -> google.protobuf.Timestamp
+	8,   // 99: holdfast.v1.ClusterService.GetStatus:input_type -> holdfast.v1.GetStatusRequest
+	21,  // 100: holdfast.v1.ClusterService.InitCluster:input_type -> holdfast.v1.InitClusterRequest
+	23,  // 101: holdfast.v1.ClusterService.AddLearner:input_type -> holdfast.v1.AddLearnerRequest
+	25,  // 102: holdfast.v1.ClusterService.PromoteMember:input_type -> holdfast.v1.PromoteMemberRequest
+	27,  // 103: holdfast.v1.ClusterService.RemoveMember:input_type -> holdfast.v1.RemoveMemberRequest
+	29,  // 104: holdfast.v1.ClusterService.ReplaceMember:input_type -> holdfast.v1.ReplaceMemberRequest
+	31,  // 105: holdfast.v1.ClusterService.SetMemberAddresses:input_type -> holdfast.v1.SetMemberAddressesRequest
+	33,  // 106: holdfast.v1.ClusterService.TransferLeadership:input_type -> holdfast.v1.TransferLeadershipRequest
+	35,  // 107: holdfast.v1.ClusterService.Drain:input_type -> holdfast.v1.DrainRequest
+	37,  // 108: holdfast.v1.ClusterService.FinalizeUpgrade:input_type -> holdfast.v1.FinalizeUpgradeRequest
+	39,  // 109: holdfast.v1.ClusterService.ConfirmTime:input_type -> holdfast.v1.ConfirmTimeRequest
+	41,  // 110: holdfast.v1.ClusterService.TriggerSnapshot:input_type -> holdfast.v1.TriggerSnapshotRequest
+	43,  // 111: holdfast.v1.ClusterService.ExportState:input_type -> holdfast.v1.ExportStateRequest
+	44,  // 112: holdfast.v1.ClusterService.ReleaseState:input_type -> holdfast.v1.ReleaseStateRequest
+	48,  // 113: holdfast.v1.ClusterService.GetOverview:input_type -> holdfast.v1.GetOverviewRequest
+	61,  // 114: holdfast.v1.ClusterService.SetLogLevel:input_type -> holdfast.v1.SetLogLevelRequest
+	63,  // 115: holdfast.v1.ClusterService.RecordBackup:input_type -> holdfast.v1.RecordBackupRequest
+	9,   // 116: holdfast.v1.ClusterService.GetStatus:output_type -> holdfast.v1.GetStatusResponse
+	22,  // 117: holdfast.v1.ClusterService.InitCluster:output_type -> holdfast.v1.InitClusterResponse
+	24,  // 118: holdfast.v1.ClusterService.AddLearner:output_type -> holdfast.v1.AddLearnerResponse
+	26,  // 119: holdfast.v1.ClusterService.PromoteMember:output_type -> holdfast.v1.PromoteMemberResponse
+	28,  // 120: holdfast.v1.ClusterService.RemoveMember:output_type -> holdfast.v1.RemoveMemberResponse
+	30,  // 121: holdfast.v1.ClusterService.ReplaceMember:output_type -> holdfast.v1.ReplaceMemberResponse
+	32,  // 122: holdfast.v1.ClusterService.SetMemberAddresses:output_type -> holdfast.v1.SetMemberAddressesResponse
+	34,  // 123: holdfast.v1.ClusterService.TransferLeadership:output_type -> holdfast.v1.TransferLeadershipResponse
+	36,  // 124: holdfast.v1.ClusterService.Drain:output_type -> holdfast.v1.DrainResponse
+	38,  // 125: holdfast.v1.ClusterService.FinalizeUpgrade:output_type -> holdfast.v1.FinalizeUpgradeResponse
+	40,  // 126: holdfast.v1.ClusterService.ConfirmTime:output_type -> holdfast.v1.ConfirmTimeResponse
+	42,  // 127: holdfast.v1.ClusterService.TriggerSnapshot:output_type -> holdfast.v1.TriggerSnapshotResponse
+	46,  // 128: holdfast.v1.ClusterService.ExportState:output_type -> holdfast.v1.ExportStateResponse
+	45,  // 129: holdfast.v1.ClusterService.ReleaseState:output_type -> holdfast.v1.ReleaseStateResponse
+	49,  // 130: holdfast.v1.ClusterService.GetOverview:output_type -> holdfast.v1.GetOverviewResponse
+	62,  // 131: holdfast.v1.ClusterService.SetLogLevel:output_type -> holdfast.v1.SetLogLevelResponse
+	64,  // 132: holdfast.v1.ClusterService.RecordBackup:output_type -> holdfast.v1.RecordBackupResponse
+	116, // [116:133] is the sub-list for method output_type
+	99,  // [99:116] is the sub-list for method input_type
+	99,  // [99:99] is the sub-list for extension type_name
+	99,  // [99:99] is the sub-list for extension extendee
+	0,   // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_cluster_service_proto_init() }
@@ -5485,7 +5530,7 @@ func file_holdfast_v1_cluster_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_cluster_service_proto_rawDesc), len(file_holdfast_v1_cluster_service_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

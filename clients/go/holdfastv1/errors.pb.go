@@ -240,6 +240,9 @@ const (
 	Reason_REASON_ACCOUNT_DIFFERS Reason = 68
 	// PERMISSION_DENIED: an operator has stopped the caller's writes. metadata `caller`, its name.
 	Reason_REASON_CALLER_STOPPED Reason = 69
+	// FAILED_PRECONDITION: a restore has replaced this cluster, so it takes no writes. metadata
+	// `cluster`, the id of the new one.
+	Reason_REASON_CLUSTER_REPLACED Reason = 70
 )
 
 // Enum value maps for Reason.
@@ -315,6 +318,7 @@ var (
 		67: "REASON_REALM_MIRRORED",
 		68: "REASON_ACCOUNT_DIFFERS",
 		69: "REASON_CALLER_STOPPED",
+		70: "REASON_CLUSTER_REPLACED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -387,6 +391,7 @@ var (
 		"REASON_REALM_MIRRORED":                67,
 		"REASON_ACCOUNT_DIFFERS":               68,
 		"REASON_CALLER_STOPPED":                69,
+		"REASON_CLUSTER_REPLACED":              70,
 	}
 )
 
@@ -553,7 +558,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\xd8\x0f\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xf5\x0f\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -625,7 +630,8 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x1cREASON_COUNTER_OUT_OF_BOUNDS\x10B\x12\x19\n" +
 	"\x15REASON_REALM_MIRRORED\x10C\x12\x1a\n" +
 	"\x16REASON_ACCOUNT_DIFFERS\x10D\x12\x19\n" +
-	"\x15REASON_CALLER_STOPPED\x10E*P\n" +
+	"\x15REASON_CALLER_STOPPED\x10E\x12\x1b\n" +
+	"\x17REASON_CLUSTER_REPLACED\x10F*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

@@ -43,21 +43,25 @@ const DECISIONS_AT_ONCE: usize = 500;
 const CALLER: &str = "holdfast";
 
 /// What to repeat, and what an operator has decided.
-pub struct Erasing<'e> {
+pub(crate) struct Erasing<'e> {
     /// The cluster that had the state.
-    pub cluster_id: &'e str,
+    pub(crate) cluster_id: &'e str,
     /// The erasures. Its gaps are accepted.
-    pub later: &'e Later,
+    pub(crate) later: &'e Later,
     /// The names of the accounts and realms that stay although they were deleted or purged.
-    pub spared: &'e BTreeSet<String>,
+    pub(crate) spared: &'e BTreeSet<String>,
     /// For how long nothing is purged and no rule for retention applies, in milliseconds.
-    pub pause_ms: u64,
+    pub(crate) pause_ms: u64,
     /// Who has accepted gaps or spared accounts, and why.
-    pub actor: &'e Actor,
+    pub(crate) actor: &'e Actor,
+    /// Its other decisions, for the audit log.
+    pub(crate) decisions: &'e [serde_json::Value],
+    /// The clusters that the new one is a copy of.
+    pub(crate) copy_of: &'e [String],
     /// The keys of the state.
-    pub ring: &'e Arc<Keyring>,
+    pub(crate) ring: &'e Arc<Keyring>,
     /// The time of the restore.
-    pub now: Millis,
+    pub(crate) now: Millis,
 }
 
 /// What has changed.
@@ -119,9 +123,35 @@ impl Erasing<'_> {
     /// # Errors
     /// If the disk fails, a key is missing, or the rules refuse a change. The state must then not
     /// be used.
-    pub async fn apply(&self, state: &mut Amending) -> Result<Repeated, BackupError> {
+    pub(crate) async fn apply(&self, state: &mut Amending) -> Result<Repeated, BackupError> {
         let applied = self.apply_all(state).await;
         applied.map_err(|error| BackupError::Erasures(format!("later erasures cannot be repeated: {error}")))
+    }
+
+    /// Repeats a restriction or a revocation. This comes after [`Erasing::apply`].
+    pub(crate) async fn protect(
+        &self,
+        state: &mut Amending,
+        realm: &Arc<Versioned<Realm>>,
+        account: &AccountId,
+        change: Reinstatement,
+    ) -> Result<(), BackupError> {
+        let protected = async {
+            if !state.state().has(Feature::Lifecycle) {
+                let level = Feature::Lifecycle.level();
+                state.apply(Body::RaiseFeatureLevel { level }, Millis(0)).await?;
+            }
+            let step = Step::Reinstate(account.clone(), change);
+            InRealm::new(self, state, realm)
+                .take(step, Millis(0), &mut Repeated::default())
+                .await
+        };
+        let failed = |error| {
+            BackupError::Erasures(format!(
+                "a later restriction or revocation cannot be repeated: {error}"
+            ))
+        };
+        protected.await.map_err(failed)
     }
 
     async fn apply_all(&self, state: &mut Amending) -> Result<Repeated, Failed> {
@@ -177,6 +207,7 @@ impl Erasing<'_> {
             repeated: self.later.repeated.clone(),
             forks: stages.value.forks.into_iter().chain([fork]).collect(),
             left_out: self.later.left_out.clone(),
+            copy_of: self.copy_of.to_vec(),
             paused_until_ms: stages.value.paused_until_ms.max(paused_until),
             ..Stages::default()
         };
@@ -324,7 +355,8 @@ impl Erasing<'_> {
             .map(|gap| entry(serde_json::json!({ "accept": gap }).to_string(), ""));
         let pause = (self.pause_ms > 0)
             .then(|| entry(serde_json::json!({ "pause_ms": self.pause_ms }).to_string(), ""));
-        let entries: Vec<AuditEntry> = spared.chain(gaps).chain(pause).collect();
+        let others = self.decisions.iter().map(|one| entry(one.to_string(), ""));
+        let entries: Vec<AuditEntry> = spared.chain(gaps).chain(pause).chain(others).collect();
         for (row, entries) in (0..).zip(entries.chunks(DECISIONS_AT_ONCE)) {
             let call = AuditedCall {
                 caller: CALLER.into(),

@@ -1,7 +1,9 @@
 //! Why a backup cannot be written or read.
 
 use holdfast_consensus::{DamagedChunk, ReplayError, RestoreError};
-use holdfast_storage::engine::says_disk_full;
+use holdfast_storage::engine::{EngineError, says_disk_full};
+
+use crate::Doubt;
 
 /// Why a backup cannot be written or read. The message says what to do if it is not obvious.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +22,26 @@ pub enum BackupError {
         /// The founding that has written.
         other: holdfast_consensus::Founding,
     },
+    /// A copy for tests would write to the place of its original.
+    #[error(
+        "{place} is a place of cluster {original}, and a copy writes nothing there; give the copy a place of its \
+         own, or none"
+    )]
+    OfOriginal {
+        /// The place.
+        place: String,
+        /// The cluster that was copied.
+        original: String,
+    },
+    /// A restore, or a command about its fence, needs a decision or a correction.
+    #[error("{}", .0.why)]
+    Refused(Box<Refusal>),
+    /// It is not clear which erasures to repeat.
+    #[error(transparent)]
+    Doubt(#[from] Doubt),
+    /// A temporary store or a report cannot be written or read.
+    #[error("{0}")]
+    Local(String),
     /// The place is neither a folder nor a bucket, or the name is not valid.
     #[error("{0}")]
     Invalid(String),
@@ -137,7 +159,50 @@ pub enum BackupError {
     Replay(#[from] ReplayError),
 }
 
+/// Why a command stops, and what the operator can do.
+#[derive(Debug)]
+pub struct Refusal {
+    /// What is in the way.
+    pub obstacle: Obstacle,
+    /// The cause.
+    pub why: String,
+    /// The next step.
+    pub advice: String,
+}
+
+/// The kinds of [`Refusal`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// An option, a file or the configuration is wrong.
+    Input,
+    /// The state of a cluster or of a place does not allow it.
+    State,
+    /// Something cannot be reached now.
+    Outage,
+}
+
+impl Obstacle {
+    pub(crate) fn because(self, why: impl Into<String>, advice: impl Into<String>) -> BackupError {
+        BackupError::Refused(Box::new(Refusal {
+            obstacle: self,
+            why: why.into(),
+            advice: advice.into(),
+        }))
+    }
+}
+
+impl From<EngineError> for BackupError {
+    fn from(error: EngineError) -> Self {
+        BackupError::Local(error.to_string())
+    }
+}
+
 impl BackupError {
+    /// Whether another attempt may soon get further.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self.trouble(), Some(Trouble::Passing | Trouble::Unreachable))
+    }
+
     /// What kind of trouble the folder or bucket has, if that is the reason.
     pub fn trouble(&self) -> Option<Trouble> {
         match self {

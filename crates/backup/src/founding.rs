@@ -34,6 +34,20 @@ impl Place {
         Ok(manifests.any(|manifest| manifest.cluster_id == cluster_id))
     }
 
+    /// Fails if one of these clusters, of which the caller is a copy, has used the place.
+    ///
+    /// # Errors
+    /// Also if the place cannot be reached.
+    pub async fn refuse_copy_of(&self, originals: &[String]) -> Result<(), BackupError> {
+        for original in originals {
+            if self.knows(original).await? {
+                let (place, original) = (self.shown().to_owned(), original.clone());
+                return Err(BackupError::OfOriginal { place, original });
+            }
+        }
+        Ok(())
+    }
+
     /// The ids that are reserved here.
     pub(crate) async fn founded(&self) -> Result<Vec<String>, BackupError> {
         self.named(DIRECTORY).await

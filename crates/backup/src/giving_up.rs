@@ -16,11 +16,11 @@ use crate::{BackupError, Later};
 
 /// The keys that replace the lost ones.
 #[derive(Debug)]
-pub struct NewKeys {
+pub(crate) struct NewKeys {
     /// The receipt key of the new cluster.
-    pub receipt_key: ReceiptKey,
+    pub(crate) receipt_key: ReceiptKey,
     /// Its seed and a data key, wrapped by the new root key.
-    pub wrapped: Vec<Wrapped>,
+    pub(crate) wrapped: Vec<Wrapped>,
 }
 
 /// With `new`, replaces the keys, records who has decided that, and deletes all secrets. Without
@@ -28,7 +28,7 @@ pub struct NewKeys {
 ///
 /// # Errors
 /// If the disk fails or a row is damaged. The state must then not be used.
-pub async fn give_up_secrets(
+pub(crate) async fn give_up_secrets(
     state: &mut Amending,
     new: Option<&NewKeys>,
     actor: &Actor,
@@ -56,7 +56,10 @@ pub async fn give_up_secrets(
 
 /// The merges of this state that were undone later: the name of each merged account, and its
 /// survivor. Only the secrets say what belongs to which of the two.
-pub fn merges_that_stay(view: &dyn View, later: &Later) -> Result<Vec<(String, AccountId)>, EngineError> {
+pub(crate) fn merges_that_stay(
+    view: &dyn View,
+    later: &Later,
+) -> Result<Vec<(String, AccountId)>, EngineError> {
     let mut merges = Vec::new();
     for realm in realm::all(view) {
         let realm = realm?.value;

@@ -22,6 +22,8 @@ use crate::manifest::{Encryption, hex};
 const CONTEXT: &str = "holdfast 2026 backup files v1";
 /// The same for fingerprints.
 const FINGERPRINT_CONTEXT: &str = "holdfast 2026 backup key fingerprint v1";
+/// The same for the proofs of files that are not secret.
+const PROOF_CONTEXT: &str = "holdfast 2026 backup proofs v1";
 
 /// The content of a key file: 64 hexadecimal digits.
 #[derive(Clone)]
@@ -51,6 +53,11 @@ impl Key {
     /// 16 hexadecimal digits that tell keys apart, and reveal nothing of the key.
     pub fn fingerprint(&self) -> String {
         hex(&blake3::derive_key(FINGERPRINT_CONTEXT, &self.0))[..16].to_owned()
+    }
+
+    /// Shows that a holder of this key has written the text.
+    pub(crate) fn proof(&self, text: &str) -> blake3::Hash {
+        blake3::keyed_hash(&blake3::derive_key(PROOF_CONTEXT, &self.0), text.as_bytes())
     }
 
     /// The cipher of one backup, or of one file of the archived log. `position` says which part of
@@ -87,6 +94,11 @@ impl From<Key> for Keys {
 }
 
 impl Keys {
+    /// The key with this fingerprint.
+    pub(crate) fn with_fingerprint(&self, fingerprint: &str) -> Option<&Key> {
+        self.keys.iter().find(|key| key.fingerprint() == fingerprint)
+    }
+
     /// Prepares to read the files of a backup, or one file of the archived log. `what` names it in
     /// errors. `position` is as for [`Key::cipher`].
     pub(crate) fn opener(

@@ -14,17 +14,20 @@ mod holdings;
 mod keeper;
 mod later;
 mod predecessors;
+mod reading;
 
 use std::collections::BTreeMap;
 
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_storage::schema::realm;
+use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::history::History;
 pub use self::holdings::{Holdings, oldest_copy};
 pub use self::keeper::Keeper;
+pub(crate) use self::later::Known;
 pub use self::later::{Doubt, Later, Lineage};
 pub use self::predecessors::Predecessors;
 use crate::log_archive::{LogArchive, LogFile};
@@ -35,16 +38,16 @@ const END: &str = "end.json";
 
 /// How far a ledger went at some time.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct End {
+pub(crate) struct End {
     /// The clusters that this one was restored from.
-    ancestors: Vec<String>,
+    pub(crate) ancestors: Vec<String>,
     /// The files begin after this entry.
     inherited: u64,
     last: u64,
     /// The stamp of that entry. It differs in a cluster that was put back from copies.
     last_stamp: u64,
     /// The log clock.
-    time_ms: u64,
+    pub(crate) time_ms: u64,
     /// See [`origin`]. Release 0.3.0 did not write it.
     #[serde(default)]
     origin: Option<String>,
@@ -57,6 +60,18 @@ struct End {
     /// The stamps of those entries. They show an ancestor that was put back from copies.
     #[serde(default)]
     fork_stamps: BTreeMap<String, u64>,
+    /// How often the leader writes this. Releases before 0.5.0 wrote none of the next three.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) interval_s: Option<u64>,
+    /// The fingerprint of the cluster's key, which a fence must be proven with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key_fingerprint: Option<String>,
+    /// The cluster has stored the fence of this successor, so its ledger is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced_by: Option<String>,
+    /// When it was written, by the clock of the place.
+    #[serde(skip)]
+    pub(crate) written: Millis,
 }
 
 impl End {
@@ -130,12 +145,14 @@ impl Ledger {
         self.archive().delete(|file| file.first == 1).await
     }
 
-    async fn end(&self) -> Result<Option<End>, BackupError> {
-        let text = self.place.store.read(&self.directory, END, None).await?;
+    pub(crate) async fn end(&self) -> Result<Option<End>, BackupError> {
+        let Some((text, written)) = self.place.store.read_newest(&self.directory, END).await? else {
+            return Ok(None);
+        };
         let unreadable =
             |error| BackupError::LedgerGap(format!("{}/{END} cannot be read: {error}", self.directory));
-        text.map(|text| serde_json::from_slice(&text).map_err(unreadable))
-            .transpose()
+        let end = serde_json::from_slice(&text).map_err(unreadable)?;
+        Ok(Some(End { written, ..end }))
     }
 
     /// The first entry that is recorded according to these stages, but no file has. It goes by
@@ -149,7 +166,7 @@ impl Ledger {
     }
 
     /// The entries of a file.
-    async fn read(&self, file: &LogFile, keys: &Keys) -> Result<Vec<Entry>, BackupError> {
+    pub(crate) async fn read(&self, file: &LogFile, keys: &Keys) -> Result<Vec<Entry>, BackupError> {
         let content = self.archive().read(file.clone(), keys).await?;
         let entries: Result<Vec<Entry>, _> = content.entries.iter().map(Entry::decode).collect();
         let entries = entries
@@ -174,7 +191,13 @@ mod tests {
             '}',
             r#","origin":"0f","repeated":{"a":1},"forks":{"a":0},"fork_stamps":{"a":0}}"#,
         );
-        let end: End = serde_json::from_str(&stored).unwrap();
-        assert_eq!(serde_json::to_string(&end).unwrap(), stored);
+        let newer = stored.replace(
+            "0}}",
+            r#"0},"interval_s":60,"key_fingerprint":"ab","replaced_by":"c"}"#,
+        );
+        for stored in [stored, newer] {
+            let end: End = serde_json::from_str(&stored).unwrap();
+            assert_eq!(serde_json::to_string(&end).unwrap(), stored);
+        }
     }
 }

@@ -20,8 +20,9 @@
 //! and compares the result with the manifest. It then applies the archived log up to the wanted
 //! [`Moment`](holdfast_consensus::Moment).
 //!
-//! A [`Ledger`] of erasures is there, too. [`Erasing`] repeats its entries in the restored state,
-//! so that no restore brings an erased person back.
+//! A [`Ledger`] of erasures is there, too, and so are the [`Generations`], which say which cluster
+//! has replaced which. [`Asked`] and [`Restore`] make a new cluster from all that, so that no
+//! erased or banned person comes back.
 //!
 //! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
 #![forbid(unsafe_code)]
@@ -32,6 +33,7 @@ mod error;
 mod format;
 mod founding;
 mod frames;
+mod generations;
 mod giving_up;
 mod key;
 mod ledger;
@@ -43,17 +45,20 @@ mod progress;
 mod read;
 mod reserved;
 mod restore;
+mod restoring;
 mod retention;
+mod rows;
+mod search;
 mod store;
 mod time;
 mod workers;
 mod write;
 
 pub use corrected::ArchivedCorrections;
-pub use erasing::{Erasing, Loss, Repeated, losses};
-pub use error::{BackupError, StoreError, Trouble};
+pub use erasing::{Loss, Repeated, losses};
+pub use error::{BackupError, Obstacle, Refusal, StoreError, Trouble};
 pub use format::Format;
-pub use giving_up::{NewKeys, give_up_secrets, merges_that_stay};
+pub use generations::{Chosen, Descent, Generations, Kin, Lifting, Removal, Role, Summary, Wanted};
 pub use key::{Key, Keys};
 pub use ledger::{Doubt, Holdings, Keeper, Later, Ledger, Lineage, Predecessors, oldest_copy};
 pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
@@ -64,7 +69,13 @@ pub use progress::Progress;
 pub use read::Reader;
 pub use reserved::Reserved;
 pub use restore::{Step, restore};
+pub use restoring::{
+    Asked, Author, Change, Changes, Erased, Finding, OUTDATED, Order, Origin, Outcome, Part, Purpose, Report,
+    Restore, RootKeyChoice, Scratch, Sparing, Surroundings, open_keys,
+};
 pub use retention::{Deletion, delete_expired};
+pub use rows::Rows;
+pub use search::{Head, head, search};
 pub use store::{Clock, Patience, Variables};
 pub use time::{scheduled_name, time_text};
 pub use workers::{Work, Workers};

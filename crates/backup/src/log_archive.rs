@@ -33,7 +33,7 @@ const PART_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
 const BEHIND: u64 = 1 << 18;
 /// The file in a backup's directory with its [`Examined`].
-const EXAMINED: &str = "rows-log-examined";
+pub(crate) const EXAMINED: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
 const HEADER_BYTES_MAX: u64 = 4_096;
 /// No file takes this long to write.
@@ -123,7 +123,7 @@ pub struct Examined {
 impl Examined {
     /// What is stored with this backup. `None`: nothing that can be read.
     pub async fn read(place: &Place, backup: &str) -> Option<Self> {
-        let text = place.store.read(backup, EXAMINED, None).await.ok()??;
+        let (text, _) = place.store.read_newest(backup, EXAMINED).await.ok()??;
         let (key_fingerprint, until): (_, String) = serde_json::from_slice(&text).ok()?;
         Some(Examined {
             key_fingerprint,
@@ -134,7 +134,7 @@ impl Examined {
     /// Stores this with a backup.
     pub async fn write(&self, place: &Place, backup: &str) -> Result<(), BackupError> {
         let text = serde_json::json!([self.key_fingerprint, self.until.name()]).to_string();
-        place.store.write(backup, EXAMINED, text.into()).await
+        place.store.rewrite(backup, EXAMINED, text.into()).await
     }
 }
 
@@ -271,13 +271,11 @@ impl LogArchive {
         if hex(blake3::hash(&rest).as_bytes()) != header.blake3 {
             return Err(self.damaged(file, "its content has changed"));
         }
-        let whole = if self.directory.starts_with(LOG) {
-            "archived log"
-        } else {
-            "ledger of erasures"
-        };
-        let what = format!("the {whole} from entry {} on", file.first);
-        let opener = keys.opener(what, header.encryption.as_ref(), &header.authenticated(file))?;
+        let opener = keys.opener(
+            self.described(file),
+            header.encryption.as_ref(),
+            &header.authenticated(file),
+        )?;
         let cut_off = || self.damaged(file, "an entry is cut off");
         let mut entries = frames::all(opener.open(0, 0, rest)?).ok_or_else(cut_off)?;
         let format = Format::numbered(header.format);
@@ -305,6 +303,31 @@ impl LogArchive {
             .read(&self.directory, &name, Some(HEADER_BYTES_MAX));
         let mut start = start.await?.ok_or_else(|| self.damaged(file, "it is missing"))?;
         Ok(self.header(file, &mut start)?.encryption)
+    }
+
+    /// Fails if the header of a file shows that these keys cannot read it. Other damage is left to
+    /// the reader of the file.
+    pub(crate) async fn require_key(&self, file: &LogFile, keys: &Keys) -> Result<(), BackupError> {
+        match self.encryption(file).await {
+            Ok(encryption) => keys
+                .opener(self.described(file), encryption.as_ref(), "")
+                .map(drop),
+            Err(error) if error.is_outage() => Err(error),
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn described(&self, file: &LogFile) -> String {
+        let whole = match self.directory.starts_with(LOG) {
+            true => "archived log",
+            false => "ledger of erasures",
+        };
+        format!("the {whole} from entry {} on", file.first)
+    }
+
+    /// Lets the owner of the place use the files that another user has written.
+    pub(crate) async fn share(&self) -> Result<(), BackupError> {
+        self.place.store.share(&self.directory).await
     }
 
     /// Deletes the files that are no longer needed.

@@ -10,6 +10,7 @@ use object_store::{ListResult, ObjectMeta};
 
 use crate::BackupError;
 use crate::format::NEWEST;
+use crate::log_archive::EXAMINED;
 use crate::manifest::Manifest;
 use crate::store::{self, Patience, Store, Variables};
 use crate::time::parse_time;
@@ -80,6 +81,21 @@ impl Place {
     /// The place as the user wrote it.
     pub fn shown(&self) -> &str {
         &self.store.shown
+    }
+
+    /// The name under which another process finds it.
+    pub(crate) fn location(&self) -> String {
+        self.store.location()
+    }
+
+    /// Takes the patience and the threads of another place.
+    pub(crate) fn like(self, other: Option<&Place>) -> Self {
+        match other {
+            Some(other) => self
+                .with_patience(other.store.patience.clone())
+                .with_workers(other.workers.clone()),
+            None => self,
+        }
     }
 
     /// Sets how long failed requests are repeated.
@@ -283,9 +299,22 @@ impl Place {
         check_name(name)?;
         self.delete_files(name, &[MANIFEST.into()]).await?;
         self.store.delete_parts(name, Duration::ZERO).await?;
+        for file in [BEGUN, PROGRESS, EXAMINED] {
+            self.store.delete_versions(name, file).await?;
+        }
         let mut files = self.files(name).await?;
         files.sort_unstable();
         self.delete_files(name, &files).await
+    }
+
+    /// Like [`Place::delete`], but the rows go first. Only the manifest says whose they are, so an
+    /// interruption must not leave them without it.
+    pub(crate) async fn delete_known(&self, manifest: &Manifest) -> Result<(), BackupError> {
+        let mut rows = self.files(&manifest.name).await?;
+        rows.retain(|file| file != MANIFEST);
+        rows.sort_unstable();
+        self.delete_files(&manifest.name, &rows).await?;
+        self.delete(&manifest.name).await
     }
 
     /// Deletes files, and checks that they are gone. `names` are sorted.

@@ -126,12 +126,12 @@ impl Place {
     /// How far the incomplete backup with this name has come. `None`: it cannot be continued with
     /// this key, or some of its files are gone.
     pub async fn progress(&self, name: &str, key: Option<&Key>) -> Result<Option<Progress>, BackupError> {
-        let file = match self.store.read(name, PROGRESS, None).await {
+        let file = match self.store.read_newest(name, PROGRESS).await {
             Err(error) if error.is_of_one_backup() => None,
             other => other?,
         };
         let (name, key) = (name.to_owned(), key.cloned());
-        let decode = move || Progress::decode(&name, file?, key.as_ref());
+        let decode = move || Progress::decode(&name, file?.0, key.as_ref());
         let Some(progress) = self.workers.run(decode).await else {
             return Ok(None);
         };

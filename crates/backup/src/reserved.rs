@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_digits;
-use crate::place::{BEGUN, MANIFEST, Place, ROWS, check_name};
+use crate::place::{BEGUN, MANIFEST, PROGRESS, Place, ROWS, check_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -65,7 +65,7 @@ impl Place {
             _ => return self.reserve(name).await,
         }
         let text = random_digits();
-        self.store.write(name, BEGUN, text.clone().into()).await?;
+        self.store.rewrite(name, BEGUN, text.clone().into()).await?;
         Ok(Reserved {
             place: self,
             name: name.to_owned(),
@@ -76,7 +76,7 @@ impl Place {
 
     /// A value that keeps changing while the writer of a backup runs [`Reserved::keep_alive`].
     pub async fn sign_of_life(&self, name: &str) -> Result<Option<Bytes>, BackupError> {
-        self.store.read(name, BEGUN, None).await
+        Ok(self.store.read_newest(name, BEGUN).await?.map(|(text, _)| text))
     }
 }
 
@@ -88,7 +88,7 @@ impl Reserved<'_> {
             tokio::time::sleep(interval).await;
             let text = format!("{} {}", self.text, random_digits());
             // At worst, another node then makes a backup, too.
-            let _ = store.write(&self.name, BEGUN, text.into()).await;
+            let _ = store.rewrite(&self.name, BEGUN, text.into()).await;
         }
     }
 
@@ -123,6 +123,7 @@ impl Reserved<'_> {
         {
             files.retain(|file| file != BEGUN);
             let _ = place.store.delete(name, &files).await;
+            let _ = place.store.delete_versions(name, PROGRESS).await;
         }
     }
 

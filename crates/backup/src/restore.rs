@@ -9,19 +9,21 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_consensus::{Moment, Needed, Replay, Replayed, Restoration, Restored};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
-use holdfast_types::ShardId;
+use holdfast_types::{Millis, ShardId};
 
-use crate::BackupError;
 use crate::key::Keys;
-use crate::log_archive::{Continuation, LogArchive};
+use crate::log_archive::{Continuation, LogArchive, LogFile};
 use crate::manifest::{Manifest, ShardCopy, digest_text};
 use crate::place::Place;
 use crate::read::Reader;
 use crate::time::time_text;
 use crate::workers::ahead;
+use crate::{BackupError, Chosen};
 
 /// Number of log files that are read at the same time.
 const READS: usize = 4;
+/// The log clock may be this far ahead of the time in the name of a log file.
+const SLACK_MS: u64 = 1_000;
 
 /// A step of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +115,72 @@ pub async fn restore(
     }
 }
 
+/// How far the archived log leads towards a moment, by the names of its files.
+pub(crate) struct Reach {
+    /// The state has no later entry.
+    pub(crate) index: u64,
+    /// It is not later than this.
+    pub(crate) time: Millis,
+    /// Whether the cluster has an archived log.
+    pub(crate) has_log: bool,
+    /// The moment is so near the end of the log that it is probably not reached.
+    pub(crate) doubt: Option<BackupError>,
+}
+
+impl Reach {
+    /// Fails if the moment cannot be reached, or the keys do not fit the first or the last file.
+    pub(crate) async fn of(chosen: &Chosen, keys: &Keys) -> Result<Self, BackupError> {
+        let Chosen {
+            place,
+            manifest,
+            until,
+        } = chosen;
+        Reader::new(place, manifest, keys)?;
+        let (shard, archive) = (manifest.shard()?, LogArchive::new(place, &manifest.cluster_id));
+        let mut reach = Reach {
+            index: shard.log_index,
+            time: shard.time().unwrap_or_default(),
+            has_log: false,
+            doubt: None,
+        };
+        let Some(until) = *until else { return Ok(reach) };
+        let files = archive.files().await?;
+        reach.has_log = !files.is_empty();
+        let log = Continuation::after(shard.log_index, &files);
+        check(&log, until, manifest, shard)?;
+        if let Moment::Time(time) = until {
+            reach.doubt = check(&log, Moment::Time(time.plus(SLACK_MS + 1)), manifest, shard).err();
+        }
+        let has_moment = |file: &&LogFile| match until {
+            Moment::Index(index) => file.last >= index,
+            Moment::Time(time) => file.time > time,
+            Moment::Newest => false,
+        };
+        let last = log.files.iter().find(has_moment).or(log.files.last());
+        if let Some(last) = last.filter(|_| until != Moment::Index(shard.log_index)) {
+            (reach.index, reach.time) = (last.last, last.time);
+            archive.require_key(&log.files[0], keys).await?;
+            archive.require_key(last, keys).await?;
+        }
+        Ok(reach)
+    }
+}
+
+/// Fails if the engine belongs to a node, or its disk is too small. It keeps what an interrupted
+/// restore has left.
+pub(crate) async fn begin(manifest: &Manifest, engine: Arc<dyn Engine>) -> Result<Restoration, BackupError> {
+    let shard = manifest.shard()?;
+    let source = format!(
+        "{}/{}/{}",
+        manifest.cluster_id,
+        shard.authenticated(),
+        shard.rows_digest
+    );
+    // Release 0.2.0 did not compress its backups, but RocksDB compresses its tables.
+    let disk_bytes = shard.disk_bytes.unwrap_or(manifest.bytes() / 4);
+    Ok(Restoration::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?)
+}
+
 /// Whether an earlier attempt has applied entries after this moment.
 fn has_passed(restored: &Restored, moment: Moment) -> bool {
     restored.replayed().is_some_and(|last| match moment {
@@ -139,15 +207,7 @@ async fn load(
         .summary()
         .ok_or_else(|| damaged("its manifest has no digest of the rows"))?;
     let reader = Reader::new(place, manifest, keys)?;
-    let source = format!(
-        "{}/{}/{}",
-        manifest.cluster_id,
-        shard.authenticated(),
-        shard.rows_digest
-    );
-    // Release 0.2.0 did not compress its backups, but RocksDB compresses its tables.
-    let disk_bytes = shard.disk_bytes.unwrap_or(manifest.bytes() / 4);
-    let mut restoration = Restoration::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?;
+    let mut restoration = begin(manifest, engine).await?;
     let first = match restoration.needed() {
         Needed::All => 0,
         Needed::After(row) => reader.file_with(&row).await?,
@@ -185,7 +245,10 @@ fn check(
     let is_reached = match until {
         Moment::Index(index) => index <= last_index,
         // The exact times are in the entries, which have not been read yet.
-        Moment::Time(_) => true,
+        Moment::Time(time) => last
+            .map(|last| last.time)
+            .or(shard.time())
+            .is_none_or(|end| time <= end.plus(SLACK_MS)),
         Moment::Newest => log.gap.is_none(),
     };
     match log.gap {

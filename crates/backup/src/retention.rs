@@ -87,6 +87,10 @@ pub async fn delete_expired(
             needed_from = needed_from.min(begun.minus(STATE_AGE_MS));
         }
     }
+    // A restore of an earlier generation reads this one's bans, also those before its first backup.
+    if place.has_origin(cluster_id).await? {
+        needed_from = needed_from.min(keep_from);
+    }
     let shards = kept.iter().filter_map(|manifest| manifest.shard().ok());
     if let Some(oldest) = shards.map(|shard| shard.log_index).min() {
         let archive = LogArchive::new(place, cluster_id);

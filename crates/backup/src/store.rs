@@ -6,6 +6,7 @@
 
 #[cfg(not(madsim))]
 mod bucket;
+mod changing;
 #[cfg(not(madsim))]
 mod folder;
 mod patience;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_types::Millis;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ListResult, ObjectMeta, ObjectStore, PutMode, PutPayload};
 
@@ -120,6 +122,21 @@ impl Store {
         }
     }
 
+    /// The name under which another process finds it, whatever its working directory.
+    pub(crate) fn location(&self) -> String {
+        self.opened
+            .medium
+            .location()
+            .unwrap_or_else(|| self.shown.clone())
+    }
+
+    /// Lets all who may use a folder use this directory and its files. A command may run as another
+    /// user than the nodes do.
+    pub(crate) async fn share(&self, directory: &str) -> Result<(), BackupError> {
+        let shared = self.opened.medium.share(directory).await;
+        shared.map_err(|source| self.failed(&format!("let the nodes read {directory}"), source))
+    }
+
     /// The files and directories at the top, without what is in the directories.
     pub(crate) async fn top(&self) -> Result<ListResult, BackupError> {
         let root = &self.opened.root;
@@ -136,7 +153,7 @@ impl Store {
         after: Option<&str>,
         pick: impl Fn(&ObjectMeta) -> Option<T>,
     ) -> Result<Vec<T>, BackupError> {
-        let prefix = self.opened.root.clone().join(directory);
+        let prefix = self.directory(directory);
         let after = &after.map(|after| self.path(directory, after));
         let list = |client: Client| match after {
             Some(after) => client.list_with_offset(Some(&prefix), after),
@@ -158,7 +175,7 @@ impl Store {
 
     /// The path of any file below a directory, from that directory. `None` if there is none.
     pub(crate) async fn any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
-        let prefix = &self.opened.root.clone().join(directory);
+        let prefix = &self.directory(directory);
         let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
         let first = self.ask(&format!("list {directory}"), None, first).await?;
         Ok(first.map(|file| {
@@ -175,6 +192,17 @@ impl Store {
         file: &str,
         bytes_max: Option<u64>,
     ) -> Result<Option<Bytes>, BackupError> {
+        let found = self.read_dated(directory, file, bytes_max).await?;
+        Ok(found.map(|(content, _)| content))
+    }
+
+    /// The same, with the time at which the file was written, by the clock of the folder or bucket.
+    pub(crate) async fn read_dated(
+        &self,
+        directory: &str,
+        file: &str,
+        bytes_max: Option<u64>,
+    ) -> Result<Option<(Bytes, Millis)>, BackupError> {
         let path = &self.path(directory, file);
         let get = |client: Client| async move {
             let options = GetOptions {
@@ -184,7 +212,8 @@ impl Store {
             match client.get_opts(path, options).await {
                 Ok(found) => {
                     self.note_version(found.meta.version.as_deref());
-                    found.bytes().await.map(Some)
+                    let written = u64::try_from(found.meta.last_modified.timestamp_millis());
+                    Ok(Some((found.bytes().await?, Millis(written.unwrap_or(0)))))
                 }
                 Err(Error::NotFound { .. }) => Ok(None),
                 Err(error) => Err(error),
@@ -200,18 +229,39 @@ impl Store {
         file: &str,
         content: PutPayload,
     ) -> Result<(), BackupError> {
-        self.put(directory, file, content, PutMode::Overwrite).await?;
-        Ok(())
+        match self
+            .put(directory, file, content.clone(), PutMode::Overwrite)
+            .await
+        {
+            // A locked bucket refuses the repetition of a write whose answer was lost.
+            Err(error) if error.trouble() == Some(Trouble::Denied) => {
+                let stored = self.briefly().read(directory, file, None).await;
+                let is_there = stored.is_ok_and(|stored| stored == Some(content.into()));
+                if is_there { Ok(()) } else { Err(error) }
+            }
+            other => other.map(drop),
+        }
     }
 
-    /// Stores a file. `false`: it exists already, perhaps from an attempt whose answer was lost.
+    /// Stores a file only if it is absent, and never without that condition. `false`: it exists
+    /// already, perhaps from an attempt whose answer was lost.
+    pub(crate) async fn create_if_absent(
+        &self,
+        directory: &str,
+        file: &str,
+        content: PutPayload,
+    ) -> Result<bool, BackupError> {
+        self.put(directory, file, content, PutMode::Create).await
+    }
+
+    /// Like [`Store::create_if_absent`], if the place has that condition.
     pub(crate) async fn create(
         &self,
         directory: &str,
         file: &str,
         content: PutPayload,
     ) -> Result<bool, BackupError> {
-        match self.put(directory, file, content.clone(), PutMode::Create).await {
+        match self.create_if_absent(directory, file, content.clone()).await {
             // Not every service or file system has this condition.
             Err(error) if !matches!(error.trouble(), Some(Trouble::Passing | Trouble::Unreachable)) => {
                 self.put(directory, file, content, PutMode::Overwrite).await
@@ -342,8 +392,12 @@ impl Store {
         }
     }
 
+    fn directory(&self, name: &str) -> Path {
+        name.split('/').fold(self.opened.root.clone(), Path::join)
+    }
+
     fn path(&self, directory: &str, file: &str) -> Path {
-        self.opened.root.clone().join(directory).join(file)
+        self.directory(directory).join(file)
     }
 
     fn failed(&self, what: &str, source: StoreError) -> BackupError {

@@ -195,7 +195,11 @@ impl<'r> Writer<'r> {
         let (progress, key) = (self.progress.clone(), self.key.clone());
         let content = place.workers.run(move || progress.encode(key.as_ref())).await;
         // At worst, another process continues from an earlier file.
-        let _ = place.store.briefly().write(name, PROGRESS, content.into()).await;
+        let _ = place
+            .store
+            .briefly()
+            .rewrite(name, PROGRESS, content.into())
+            .await;
         Ok(())
     }
 

@@ -75,7 +75,7 @@ pub use restore::applied_log::{AppliedLog, LogPart};
 pub use restore::bookmark::{Bookmark, RowsSummary};
 pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};
 pub use restore::new_cluster::NewCluster;
-pub use restore::recovery::{FormerMember, Survivor, found_from_survivor};
+pub use restore::recovery::{FormerMember, Survivor, found_from_survivor, stored_entries};
 pub use restore::replay::{Moment, Replay, ReplayError, Replayed, archived_command};
 pub use restore::state_export::{DamagedChunk, StateChecks, StateExport, chunk_rows, first_row};
 pub use snapshot::staging::NoRoom;

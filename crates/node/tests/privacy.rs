@@ -4,6 +4,7 @@
 mod consent;
 mod consumers;
 mod erasure;
+mod histories;
 mod keys;
 mod ledger;
 mod lost_key;

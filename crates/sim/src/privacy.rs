@@ -213,7 +213,9 @@ impl People {
                 insist!(people, until, |_client, options| people
                     .read_all(&address, options))?;
             }
-            Box::pin(people.judge_restores()).await
+            // A restore stays on the thread of its command.
+            let restores = madsim::task::spawn_local(async move { Box::pin(people.judge_restores()).await });
+            restores.await.map_err(|error| error.to_string())?
         });
         match work.await {
             Ok(Ok(())) => {}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_backup::{
-    BackupError, Continuation, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader,
+    BackupError, Continuation, Head, Keys, Ledger, LogArchive, LogFile, Manifest, Place, Reader, Rows, search,
 };
 use holdfast_client::v1;
 use holdfast_consensus::{Moment, ReplayError, archived_command};
@@ -18,8 +18,6 @@ use holdfast_storage::schema::ledger;
 use holdfast_types::{ConsistencyToken, Corrections, Family, Feature, Millis, RealmNumber, ShardId};
 use tokio::time::{Instant, sleep};
 
-use crate::rows::Rows;
-use crate::search::{Head, search};
 use crate::{Cluster, Error};
 
 /// Time between two looks at the end of the archive.
@@ -204,10 +202,14 @@ async fn choose(backups: &Backups, cluster: &str, time: Option<Millis>) -> Resul
         };
         return Ok(own.iter().find(is_continued).unwrap_or(oldest).clone());
     };
-    let why = format!(
-        "that time is before the oldest backup, which has the state of {}",
+    let mut why = format!(
+        "that time is before the oldest backup of this cluster, which has the state of {}",
         oldest.shard()?.log_time
     );
+    if !others.is_empty() {
+        why += "; the other backups in the place are of other clusters, and changes before a restore can only be \
+                taken back by another restore";
+    }
     let mut moment = Moment::Time(time);
     if !own.iter().any(|one| one.is_until(moment)) {
         // A backup from a time that was set back shows the wrong one.

@@ -2,7 +2,8 @@
 //!
 //! The job's first change of a field *marks* it with the value before. Any other change of a marked
 //! field is a conflict, because it may rest on the job's value. But if it brings the old value
-//! back, the mark goes. That is how a repeated undo skips what is done.
+//! back, the mark goes. That is how a repeated undo skips what is done. If the job's value then
+//! returns, as after the undo of an undo, that is a conflict.
 //!
 //! A change that is tied to others is a *step* of its own in the mark, because it may only go back
 //! with them. A step goes when the value before it is back.
@@ -66,6 +67,8 @@ struct Blame<'b> {
     account: String,
     now: Millis,
     marks: BTreeMap<Field, Mark>,
+    /// For each field whose mark has gone: the value that was taken back.
+    repaired: BTreeMap<Field, Option<Value>>,
     shares: Vec<Share>,
     /// The fields of all shares.
     tied: BTreeSet<Field>,
@@ -87,6 +90,7 @@ pub(crate) fn plan(
         account: timeline.id.to_string(),
         now,
         marks: BTreeMap::new(),
+        repaired: BTreeMap::new(),
         shares: Vec::new(),
         tied: BTreeSet::new(),
         is_new: false,
@@ -360,8 +364,20 @@ impl Blame<'_> {
 
     /// Returns whether the change has taken steps back.
     fn by_other(&mut self, change: &Change) -> bool {
-        let [_, to] = self.lasting(change);
+        let [from, to] = self.lasting(change);
         let Some(mark) = self.marks.get_mut(&change.field) else {
+            let taken_back = self.repaired.get(&change.field);
+            if taken_back.is_some_and(|value| is_same(value.as_ref(), to)) && !is_same(from, to) {
+                let step = Step {
+                    before: from.cloned(),
+                    ..Step::default()
+                };
+                let mark = Mark {
+                    steps: vec![step],
+                    conflict: Some(Conflict::Changed),
+                };
+                self.marks.insert(change.field.clone(), mark);
+            }
             return false;
         };
         let is_login = matches!(change.field, Field::Credential(_)) && is_same(change.from.as_ref(), to);
@@ -372,7 +388,12 @@ impl Blame<'_> {
             Some(_) => None,
         };
         match kept {
-            Some(0) => drop(self.marks.remove(&change.field)),
+            Some(0) => {
+                if mark.conflict.is_none() {
+                    self.repaired.insert(change.field.clone(), from.cloned());
+                }
+                self.marks.remove(&change.field);
+            }
             Some(kept) => mark.steps.truncate(kept),
             None if is_login => {}
             None => mark.conflict = mark.conflict.take().or(Some(Conflict::Changed)),

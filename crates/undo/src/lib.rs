@@ -6,7 +6,6 @@
 //! | file | what it does |
 //! |---|---|
 //! | `archive` | chooses the backup, waits for the log, and reads it with the state machine |
-//! | `search` | finds rows in the sorted files of the backup |
 //! | `survey` | finds the accounts of a job |
 //! | `ties` | finds the changes that may only go back together |
 //! | `trails` | collects the rows of as many of them as fit into memory |
@@ -30,8 +29,6 @@ mod knots;
 mod matching;
 mod past;
 mod reversal;
-mod rows;
-mod search;
 mod sets;
 mod survey;
 mod ties;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_accounts::ChangeKind;
 use holdfast_client::v1;
 use holdfast_formats::json::account_id;
+use holdfast_storage::schema::ledger;
 use holdfast_types::{AccountId, Millis};
 use holdfast_wire::convert::changes;
 
@@ -23,6 +24,10 @@ pub struct Past {
     pub account: Result<v1::Account, Error>,
     /// Oldest first.
     pub steps: Vec<Step>,
+    /// The steps begin after this time.
+    pub since: Millis,
+    /// Whether the cluster was made by a restore. Its steps then begin after that.
+    pub is_restored: bool,
     /// How many files of the full backup were read.
     pub files_read: u64,
 }
@@ -66,6 +71,8 @@ impl Past {
         let mut past = Past {
             account: timeline.account.clone().ok_or_else(absent),
             steps: Vec::new(),
+            since: moment.or(archive.manifest.shard()?.time()).unwrap_or_default(),
+            is_restored: !ledger::stages(&archive.meta)?.value.ancestors.is_empty(),
             files_read: archive.files_read,
         };
         let message = |event: &Event| v1::AccountChange {

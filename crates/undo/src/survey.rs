@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
+use holdfast_backup::{Rows, head};
 use holdfast_keys::Keyring;
 use holdfast_machine::{SequencedRow, envelope, layout};
 use holdfast_storage::schema::{account, change, keys, realm};
@@ -14,8 +15,6 @@ use holdfast_types::{AccountId, Corrections, Family, Millis, Realm, RealmNumber,
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::rows::Rows;
-use crate::search::head;
 use crate::sets::Sets;
 use crate::ties::Ties;
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::{ItemKey, Kind, View, kind};
+use holdfast_backup::Rows;
 use holdfast_client::v1;
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Inventory};
 use holdfast_wire::convert::accounts;
 
-use crate::rows::Rows;
 use crate::survey::{Event, Survey, decode_event};
 use crate::trails::{BEFORE, Part, Trail};
 use crate::{Change, Error, Field, Outcome, Value, field};

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use holdfast_backup::head;
 use holdfast_storage::schema::account;
 use holdfast_types::{Family, ItemPlace, RowKind, TAKEN_ITEMS};
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::search::head;
 use crate::survey::{Survey, Wanted, new_event};
 
 /// The memory of a version besides its bytes.

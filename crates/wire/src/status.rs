@@ -407,6 +407,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::AccountDiffers
         | Reason::RootKeyMissing
         | Reason::SecretsNotLost
+        | Reason::ClusterReplaced
         | Reason::OperatorNeeded => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
         Reason::NoLeader
@@ -458,6 +459,9 @@ fn forbidden(operation: &Operation, state: AccountState) -> String {
             "; its data is with the account in `merged_into`: purge that account, or undo the merge first"
         }
         (_, AccountState::Merged) => "; use the account in `merged_into`, or undo the merge first",
+        (_, AccountState::PendingDeletion) if operation.imports() => {
+            "; undo the deletion first. If `holdfast undo` has taken an import back, undo that undo, and import again"
+        }
         (_, AccountState::PendingDeletion) => "; undo the deletion first, while its grace period lasts",
         _ => "",
     };

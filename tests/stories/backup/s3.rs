@@ -1,6 +1,6 @@
 //! Backups in a real S3 server, behind a proxy that makes trouble.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use holdfast_backup::{Clock, Keys, Manifest, Patience, Place, Reader, Source, Writer};
 use holdfast_tests::cli::{self, CommandOutput};
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::servers::Server;
-use holdfast_tests::skip;
+use holdfast_tests::{eventually, skip};
 use tokio::time::Instant;
 
 use super::proxy::{Fate, Proxy};
@@ -246,4 +246,109 @@ async fn buckets_may_be_locked_cold_basic_or_forbidden() {
         2,
         "install the package ca-certificates",
     );
+}
+
+/// Lets each file be written once, and none be deleted, as a retention policy does.
+fn lock(proxy: &Proxy, has_conditions: bool) {
+    let mut written = BTreeSet::new();
+    proxy.decide(move |head| {
+        let mut words = head.split(' ');
+        let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let is_conditional = head.to_lowercase().contains("if-none-match");
+        match method {
+            "PUT" if is_conditional && !has_conditions => Fate::Refuse(501, "NotImplemented"),
+            "PUT" if written.insert(path.to_owned()) || is_conditional => Fate::Pass,
+            "GET" | "HEAD" => Fate::Pass,
+            _ => Fate::Refuse(403, "RetentionPolicyNotMet"),
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_lives_and_is_replaced_in_a_bucket_that_writes_each_file_once() {
+    let server = match Server::s3() {
+        Ok(server) => server,
+        Err(why) => {
+            return skip(
+                "a_cluster_lives_and_is_replaced_in_a_bucket_that_writes_each_file_once",
+                &why,
+            );
+        }
+    };
+    server.create_bucket("backups", false);
+    let (proxy, plain) = (
+        Proxy::start(server.address).await,
+        Proxy::start(server.address).await,
+    );
+    lock(&proxy, true);
+    lock(&plain, false);
+    let lay_out = || {
+        Cluster::lay_out(Options {
+            extra: "[backup]\nplace = \"s3://backups/locked\"\nlog_interval_seconds = 1\n".into(),
+            ..Options::one_node()
+        })
+    };
+    let start = async |cluster: &mut Cluster| {
+        let mut serve = cluster.serve_command(1);
+        serve.envs(proxy.variables());
+        cluster.spawn_command(1, serve);
+        cluster.leader().await;
+    };
+    let (mut old, mut new) = (lay_out(), lay_out());
+    start(&mut old).await;
+    back_up_and_purge(&proxy, &old).await;
+
+    let (config, id) = (
+        new.config_path(1).display().to_string(),
+        old.cluster_id.to_string(),
+    );
+    let restore = [
+        "restore",
+        "s3://backups/locked",
+        "early",
+        "--config",
+        &config,
+        "--replace",
+        "--fence",
+        &id,
+    ];
+    expect(&run(&plain, &new, &restore).await, 4, "only if it is absent");
+    expect(&run(&proxy, &new, &restore[..6]).await, 4, "may still run");
+    expect(&run(&proxy, &new, &restore).await, 0, "erased again: 2 accounts");
+    expect(
+        &holdfast(&old, "account create --id cy").await,
+        4,
+        "CLUSTER_REPLACED",
+    );
+    start(&mut new).await;
+    assert_eq!(holdfast(&new, "account get bob").await.code, Some(3));
+}
+
+async fn holdfast(cluster: &Cluster, words: &str) -> CommandOutput {
+    cli::run(
+        cluster,
+        &Vec::from_iter(words.split(' ').chain(["--output", "json"])),
+    )
+    .await
+}
+
+async fn back_up_and_purge(proxy: &Proxy, old: &Cluster) {
+    for id in ["ann", "bob"] {
+        holdfast(old, &format!("account create --id {id}")).await.json();
+    }
+    expect(
+        &run(proxy, old, &["create", "s3://backups/locked", "--name", "early"]).await,
+        0,
+        "",
+    );
+    for id in ["ann", "bob"] {
+        holdfast(old, &format!("account purge {id} --reason asked"))
+            .await
+            .json();
+        eventually("the purge is recorded", async || {
+            holdfast(old, &format!("receipt get {id}")).await.json()["recorded"] == true
+        })
+        .await;
+    }
+    assert!(!format!("{:?}", old.status(1).await).contains("ErasureLate"));
 }

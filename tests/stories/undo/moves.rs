@@ -8,7 +8,7 @@ use super::transfers::{leaves, transact};
 use super::{Stage, call, conflicts};
 
 /// The names in each account's addresses. The primary one has a `*`, and a verified one a `!`.
-async fn addresses(stage: &Stage, accounts: &[&str]) -> Vec<String> {
+pub(super) async fn addresses(stage: &Stage, accounts: &[&str]) -> Vec<String> {
     let (client, mut all) = (stage.cluster.client(), Vec::new());
     for id in accounts {
         let account = call!(client, get_account, { "name": api::account_name(id) })
@@ -128,7 +128,7 @@ async fn a_swap_that_no_move_can_take_back_stays() {
 }
 
 /// The part of a transaction in which an account loses one seat, and gets another.
-fn seats(account: &str, lost: Option<&str>, got: Option<&str>) -> Value {
+pub(super) fn seats(account: &str, lost: Option<&str>, got: Option<&str>) -> Value {
     let lost = lost.map(|key| json!({ "collection": "seats", "key": key, "delete": true }));
     let got = got.map(|key| json!({ "collection": "seats", "key": key, "json": "1" }));
     json!({ "name": api::account_name(account), "writes": Vec::from_iter(lost.into_iter().chain(got)) })

@@ -12,13 +12,13 @@ use super::{Stage, call, conflicts};
 const UNDO: &str = "UNDO --by-actor job ROOT";
 
 /// The part of a transaction that adds to a counter, such as `credit/balance`.
-fn add(account: &str, item: &str, delta: i64) -> Value {
+pub(super) fn add(account: &str, item: &str, delta: i64) -> Value {
     let (collection, key) = item.split_once('/').unwrap();
     let write = json!({ "collection": collection, "key": key, "increment": { "delta": delta } });
     json!({ "name": api::account_name(account), "writes": [write] })
 }
 
-fn transfer(from: &str, to: &str, amount: i64) -> [Value; 2] {
+pub(super) fn transfer(from: &str, to: &str, amount: i64) -> [Value; 2] {
     [
         add(from, "credit/balance", -amount),
         add(to, "credit/balance", amount),
@@ -30,7 +30,7 @@ pub(super) async fn transact(client: &Client, actor: &str, parts: &[Value]) {
 }
 
 /// The balances at one moment. An absent one is 0.
-async fn balances(client: &Client, accounts: &[impl AsRef<str>]) -> Vec<i64> {
+pub(super) async fn balances(client: &Client, accounts: &[impl AsRef<str>]) -> Vec<i64> {
     let name = |id: &str| format!("{}/collections/credit/items/balance", api::account_name(id));
     let names: Vec<_> = accounts.iter().map(|id| name(id.as_ref())).collect();
     let read = call!(client, batch_get_items, { "parent": api::REALM, "names": names }).unwrap();

@@ -1,8 +1,10 @@
-//! Reinstate: a restore repeats a deletion, its undoing, and changes of legal holds. These were
-//! allowed when they happened, so neither a deadline nor a limit refuses them now.
+//! Reinstate: a restore repeats a deletion, its undoing, changes of legal holds, restrictions and
+//! revocations. These were allowed when they happened, so neither a deadline nor a limit refuses
+//! them now.
 
 use holdfast_types::{CaseId, LegalHold};
 
+use super::{credentials, restriction};
 use crate::draft::{Draft, Effect, Stop};
 use crate::{ChangeKind, Reinstatement, View};
 
@@ -28,9 +30,19 @@ pub(super) fn reinstate<V: View>(
         }
     }
     holds.sort_by(|one, other| one.case_reference.cmp(&other.case_reference));
+    for one in &later.restrictions {
+        restriction::extend(&mut after, one.clone());
+    }
+    let has_revoked = !later.revoked.is_empty();
+    if has_revoked {
+        let mut kept = draft.credentials()?;
+        kept.retain(|one| !later.revoked.contains(&one.id));
+        credentials::store(draft, &before.id, kept);
+    }
     let kind = match (before.deletion, after.deletion) {
         (None, Some(_)) => ChangeKind::DeletionRequested,
         (Some(_), None) => ChangeKind::Undeleted,
+        _ if has_revoked => ChangeKind::CredentialsChanged,
         // An undoing is a change even if the deletion came after the restored moment. Otherwise a
         // rule for retention would find the account inactive, and delete it again.
         _ if after == before && later.deletion != Some(None) => return Ok(Effect::none(before)),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{CaseId, Deletion, Millis, PurposeKeyId, Secret};
+use holdfast_types::{CaseId, CredentialId, Deletion, Millis, PurposeKeyId, Restriction, Secret};
 
 /// A change that protects a person's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,13 +24,17 @@ pub enum Privacy {
     GiveUp(Lost),
 }
 
-/// What has become of an account's deletion and legal holds.
+/// What has become of an account after a restored moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reinstatement {
     /// `None`: it stays as it is. `Some(None)`: it was undone.
     pub deletion: Option<Option<Deletion>>,
     /// When each hold was placed. `None`: it was lifted. Other holds stay as they are.
     pub holds: BTreeMap<CaseId, Option<Millis>>,
+    /// The restrictions to add or extend.
+    pub restrictions: Vec<Restriction>,
+    /// The credentials to revoke.
+    pub revoked: Vec<CredentialId>,
 }
 
 /// What an account has that can no longer be opened.

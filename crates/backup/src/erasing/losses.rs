@@ -143,7 +143,7 @@ impl Erasing<'_> {
     ///
     /// # Errors
     /// If the state cannot be read.
-    pub fn wrongly_spared(
+    pub(crate) fn wrongly_spared(
         &self,
         view: &Arc<dyn View>,
     ) -> Result<BTreeMap<String, &'static str>, EngineError> {

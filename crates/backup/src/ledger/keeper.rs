@@ -10,13 +10,15 @@
 //! A ledger gains up to a file a minute for good. So a copy reads only a few files, in turn, and a
 //! ledger with thousands of files is not listed every time.
 
+use std::time::Duration;
+
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
 use super::{END, End, Ledger, has, missing, origin, stamp_of, unreadable};
 use crate::log_archive::{LogContent, LogFile};
-use crate::{BackupError, Format, Key, Keys};
+use crate::{BackupError, Format, Key, Keys, Trouble};
 
 /// Maximum number of entries in a file. A copy also checks about this many at most.
 const FILE_ENTRIES: u64 = if cfg!(madsim) { 2 } else { 50_000 };
@@ -28,6 +30,7 @@ const NAMES_PER_COPY: usize = 1_000;
 /// How far a leader has come with checking its ledger.
 #[derive(Debug, Default)]
 pub struct Keeper {
+    interval_s: Option<u64>,
     copies_until_listing: usize,
     /// The files that are still to be checked, the next one last.
     unchecked: Vec<LogFile>,
@@ -36,6 +39,14 @@ pub struct Keeper {
 }
 
 impl Keeper {
+    /// One that is called at this interval. A restore can then tell whether the cluster still runs.
+    pub fn every(interval: Duration) -> Self {
+        Keeper {
+            interval_s: Some(interval.as_secs()),
+            ..Keeper::default()
+        }
+    }
+
     /// Adds the entries of this view that the ledger lacks, and replaces damaged files. `log_clock`
     /// is the view's time. Returns the number of the last entry.
     ///
@@ -57,7 +68,7 @@ impl Keeper {
             log_clock,
             key,
         };
-        let (before, end) = (copying.stored_end().await?, copying.new_end()?);
+        let (before, end) = (copying.stored_end().await?, copying.new_end(self.interval_s)?);
         if let Some(before) = &before {
             if before.has_other_origin(end.origin.as_ref()) || before.ancestors != end.ancestors {
                 self.first_lost = Some(1);
@@ -129,10 +140,10 @@ impl Keeper {
             };
             match copying.check(&file).await? {
                 Condition::Whole | Condition::Closed => {}
-                Condition::Unencrypted => copying.write(&file).await?,
+                Condition::Unencrypted => copying.write_again(&file).await?,
                 Condition::Damaged => {
                     self.note_lost(file.first);
-                    copying.write(&file).await?;
+                    copying.write_again(&file).await?;
                     self.repaired.push((file.first, file.last));
                 }
             }
@@ -140,6 +151,32 @@ impl Keeper {
             self.unchecked.pop();
         }
         Ok(())
+    }
+}
+
+impl Ledger {
+    /// Adds the entries that a state of this ledger's cluster has, but the cluster had not copied
+    /// yet. Its successor cannot do that if it has another place.
+    pub(crate) async fn complete(
+        &self,
+        view: &dyn View,
+        log_clock: Millis,
+        keys: &Keys,
+    ) -> Result<(), BackupError> {
+        let last = ledger::last(view).map_err(unreadable)?;
+        let Some(end) = self.end().await?.filter(|end| end.last < last) else {
+            return Ok(());
+        };
+        let own_key = end.key_fingerprint.and_then(|one| keys.with_fingerprint(&one));
+        let copying = Copying {
+            ledger: self,
+            view,
+            stages: ledger::stages(view).map_err(unreadable)?.value,
+            log_clock,
+            key: own_key.or(keys.keys.first()),
+        };
+        copying.complete(last).await?;
+        self.place.store.share(&self.directory).await
     }
 }
 
@@ -171,7 +208,7 @@ impl Copying<'_> {
         }
     }
 
-    fn new_end(&self) -> Result<End, BackupError> {
+    fn new_end(&self, interval_s: Option<u64>) -> Result<End, BackupError> {
         let last = ledger::last(self.view).map_err(unreadable)?;
         let mut fork_stamps = self.stages.forks.clone();
         for fork in fork_stamps.values_mut() {
@@ -187,6 +224,10 @@ impl Copying<'_> {
             repeated: self.stages.repeated.clone(),
             forks: self.stages.forks.clone(),
             fork_stamps,
+            interval_s,
+            key_fingerprint: self.key.map(Key::fingerprint),
+            replaced_by: Some(self.stages.replaced_by.clone()).filter(|id| !id.is_empty()),
+            written: Millis(0),
         })
     }
 
@@ -241,7 +282,7 @@ impl Copying<'_> {
     async fn write_end(&self, end: &End) -> Result<(), BackupError> {
         let text = serde_json::to_vec(end).expect("it is valid JSON");
         let Ledger { place, directory } = self.ledger;
-        place.store.write(directory, END, text.into()).await
+        place.store.rewrite(directory, END, text.into()).await
     }
 
     /// Fails unless the file has entries of this state.
@@ -302,6 +343,22 @@ impl Copying<'_> {
             .await?;
         }
         Ok(())
+    }
+
+    /// A locked bucket keeps the file as it is. Then the entries get a second one.
+    async fn write_again(&self, file: &LogFile) -> Result<(), BackupError> {
+        let refusal = match self.write(file).await {
+            Err(error) if error.trouble() == Some(Trouble::Denied) => error,
+            other => return other,
+        };
+        let second = LogFile {
+            time: file.time.plus(1),
+            ..file.clone()
+        };
+        match self.check(&second).await? {
+            Condition::Whole | Condition::Closed => Ok(()),
+            Condition::Unencrypted | Condition::Damaged => self.write(&second).await.map_err(|_| refusal),
+        }
     }
 
     async fn write(&self, file: &LogFile) -> Result<(), BackupError> {

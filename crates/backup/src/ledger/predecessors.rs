@@ -38,6 +38,17 @@ impl Predecessors {
     }
 }
 
+impl Ledger {
+    /// Whether its cluster has done anything that a restore would repeat.
+    pub(crate) async fn has_own_changes(&self, keys: &Keys) -> Result<bool, BackupError> {
+        let mut watched = Watched {
+            harmless: self.end().await?.map_or(0, |end| end.inherited),
+            has_news: false,
+        };
+        watched.read(self, keys).await
+    }
+}
+
 #[derive(Debug, Default)]
 struct Watched {
     /// The entries up to this one need no repeating.

@@ -27,7 +27,7 @@ const SERVICES: [(&str, &str, Connect); 3] = [
 ];
 
 /// What the codes of errors mean, where the HTTP status does not say it.
-const CODES: [(&str, Trouble); 15] = [
+const CODES: [(&str, Trouble); 18] = [
     ("BlobArchived", Trouble::Cold),
     ("BlobBeingRehydrated", Trouble::Cold),
     ("BlobImmutableDueToPolicy", Trouble::Denied),
@@ -35,6 +35,10 @@ const CODES: [(&str, Trouble); 15] = [
     ("InvalidObjectState", Trouble::Cold),
     ("SlowDown", Trouble::Passing),
     ("InternalError", Trouble::Passing),
+    // The service that gives out temporary credentials sends these with the status 400.
+    ("IDPCommunicationError", Trouble::Passing),
+    ("Throttling", Trouble::Passing),
+    ("RequestLimitExceeded", Trouble::Passing),
     // The request was slow or was damaged on its way.
     ("RequestTimeout", Trouble::Passing),
     ("IncompleteBody", Trouble::Passing),
@@ -225,7 +229,10 @@ fn of_answer(text: &str) -> Trouble {
     if let Some((_, trouble)) = CODES.iter().find(|(code, _)| has(code)) {
         return *trouble;
     }
-    let status = text.split_once("non-2xx status code: ");
+    // Azure gives each file of a bulk delete a status.
+    let status = text
+        .split_once("non-2xx status code: ")
+        .or(text.split_once("(code: "));
     match status.and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok()) {
         Some(401 | 403) => Trouble::Denied,
         Some(501 | 505) => Trouble::Refused,
@@ -233,5 +240,38 @@ fn of_answer(text: &str) -> Trouble {
         // A proxy in trouble may answer with a page of its own, or with half of the answer.
         None if text.contains("Got invalid") => Trouble::Passing,
         _ => Trouble::Refused,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passing_errors_are_recognised_whatever_their_status() {
+        for (text, trouble) in [
+            (
+                "Bulk delete request failed for key a: Server Busy (code: 503)",
+                Trouble::Passing,
+            ),
+            (
+                "Bulk delete request failed for key a: Forbidden (code: 403)",
+                Trouble::Denied,
+            ),
+            (
+                "non-2xx status code: 400 Bad Request: <Code>IDPCommunicationError</Code>",
+                Trouble::Passing,
+            ),
+            (
+                "non-2xx status code: 400 Bad Request: <Code>Throttling</Code>",
+                Trouble::Passing,
+            ),
+            (
+                "non-2xx status code: 400 Bad Request: <Code>InvalidArgument</Code>",
+                Trouble::Refused,
+            ),
+        ] {
+            assert_eq!(of_answer(text), trouble, "{text}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! A folder, which is often a mount of another machine's disk.
 
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const PART: char = '#';
 /// A folder that was opened.
 #[derive(Clone)]
 pub(super) struct Folder {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// The file system that it was on.
     device: u64,
 }
@@ -58,6 +58,41 @@ impl Folder {
                 let why = "the folder is empty and on another file system than before; mount it again, or \
                            restart if this is intended";
                 return Err(io::Error::other(why));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// See [`Store::share`](super::Store::share).
+    pub(super) async fn share(&self, directory: &str) -> Result<(), StoreError> {
+        let (folder, directory) = (self.path.clone(), self.path.join(directory));
+        blocking(move || {
+            let model = fs::metadata(folder)?;
+            let files = fs::read_dir(&directory)?.map(|file| Ok(file?.path()));
+            for path in files.chain([io::Result::Ok(directory.clone())]) {
+                let path = path?;
+                // The nodes can write here, so a link must not lead root elsewhere. A part of a
+                // file may have got its final name by now.
+                let Some(found) = fs::symlink_metadata(&path)
+                    .ok()
+                    .filter(|found| !found.is_symlink())
+                else {
+                    continue;
+                };
+                // Only root can give a file away, and some mounts have no owners. Then the
+                // permissions must do.
+                if (found.uid(), found.gid()) != (model.uid(), model.gid()) {
+                    drop(
+                        chown(&path, Some(model.uid()), Some(model.gid()))
+                            .or_else(|_| chown(&path, None, Some(model.gid()))),
+                    );
+                    let readable = model.mode() & if found.is_dir() { 0o055 } else { 0o044 };
+                    drop(fs::set_permissions(
+                        &path,
+                        fs::Permissions::from_mode(found.mode() | readable),
+                    ));
+                }
             }
             Ok(())
         })

@@ -14,8 +14,10 @@ use crate::error::Trouble;
 
 /// The limit for the requests of a backup or a restore.
 const LONG: Duration = Duration::from_secs(900);
-/// The limit if giving up loses nothing, or if the address may be wrong.
+/// The limit if giving up loses nothing.
 const BRIEF: Duration = Duration::from_secs(10);
+/// The limit if the address may be wrong.
+const UNREACHABLE: Duration = Duration::from_secs(5);
 /// The first pause. Each further one is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(20);
@@ -115,7 +117,7 @@ impl Attempts<'_> {
         let Patience { limit, clock, report } = self.patience;
         let limit = match error.trouble() {
             Some(Trouble::Passing) => *limit,
-            Some(Trouble::Unreachable) => BRIEF,
+            Some(Trouble::Unreachable) => UNREACHABLE,
             _ => return false,
         };
         // The beginning counts, because an attempt may hang until long after the outage.
@@ -187,7 +189,7 @@ mod tests {
         for lasting in [Trouble::Denied, Trouble::Refused, Trouble::Cold, Trouble::Folder] {
             assert_eq!(end(Patience::default(), lasting).await, Duration::ZERO);
         }
-        assert!(end(Patience::default(), Trouble::Unreachable).await < 2 * BRIEF);
+        assert!(end(Patience::default(), Trouble::Unreachable).await < BRIEF);
         assert!(end(Patience::default().brief(), Trouble::Passing).await < 2 * BRIEF);
     }
 }

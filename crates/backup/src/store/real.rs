@@ -52,6 +52,22 @@ impl Medium {
         }
     }
 
+    /// The absolute path of a folder.
+    pub(super) fn location(&self) -> Option<String> {
+        match self {
+            Medium::Folder(folder) => folder.path.to_str().map(str::to_owned),
+            Medium::Bucket(_) => None,
+        }
+    }
+
+    /// See [`Store::share`](super::Store::share).
+    pub(super) async fn share(&self, directory: &str) -> Result<(), StoreError> {
+        match self {
+            Medium::Folder(folder) => folder.share(directory).await,
+            Medium::Bucket(_) => Ok(()),
+        }
+    }
+
     /// What the failure of a request means.
     pub(super) fn explain(&self, error: &Error) -> StoreError {
         match self {

@@ -46,6 +46,14 @@ impl Medium {
         Ok(())
     }
 
+    pub(super) fn location(&self) -> Option<String> {
+        None
+    }
+
+    pub(super) async fn share(&self, _directory: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     pub(super) fn explain(&self, error: &Error) -> StoreError {
         StoreError::new(Trouble::Refused, error.to_string())
     }

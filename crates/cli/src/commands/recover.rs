@@ -2,21 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_backup::Keys;
-use holdfast_consensus::{Amending, FormerMember, Survivor};
+use holdfast_backup::{Asked, Origin};
+use holdfast_consensus::{FormerMember, Survivor};
 use holdfast_formats::json::time_text;
 use holdfast_node::Config;
-use holdfast_storage::engine::Engine;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use super::backup::{Erasures, LeftOut, open_engine, or_configured, read_key, with_advice};
+use super::backup::{Desk, Restoring, Told, failed, open_engine, read_keys, with_advice};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
@@ -33,7 +31,8 @@ const CONNECT: Duration = Duration::from_secs(2);
 /// node first, and write a configuration for the first node of a new cluster, as for `holdfast
 /// backup restore`. The node's data is copied, and its own directory stays as it is.
 ///
-/// Without `--lost`, the command only says what the new cluster would have and what may be missing.
+/// Add --replace, unless the new cluster is a --copy for tests. Without `--lost`, the command only
+/// says what the new cluster would have and what may be missing.
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
     /// Data directory of the surviving node. If several are left, run this command for each. Use
@@ -54,7 +53,7 @@ pub(crate) struct Recover {
     #[arg(long)]
     allow_unencrypted: bool,
     #[command(flatten)]
-    erasures: Erasures,
+    restoring: Restoring,
 }
 
 /// Runs the command.
@@ -64,7 +63,7 @@ pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failur
         let why = format!("{} is not the data directory of a node", recover.from.display());
         return Err(Failure::usage(why));
     }
-    let ended = create(recover, &config, global).await;
+    let ended = Box::pin(create(recover, &config, global)).await;
     // Reading the old directory creates files there, too.
     ended.and(data_dir::give_to_owner(&recover.from))
 }
@@ -77,80 +76,56 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
         with_advice(Failure::new(Exit::Conflict, why))
     };
     let survivor = Survivor::read(&engine, SHARD).await.map_err(unusable)?;
-    let cluster = super::backup::new_cluster(config, &survivor.cluster_id.to_string())?;
-    super::backup::check_id_is_new(config).await?;
-    let report = report(&survivor);
-    if !is_confirmed(recover, &survivor, &report).await? {
-        let mut document = document(&survivor);
+    let (restoring, directory) = (&recover.restoring, &config.node.data_dir);
+    let order = restoring.order(config, &survivor.cluster_id.to_string()).await?;
+    let (report, mut document) = (report(&survivor), document(&survivor));
+    if !restoring.only_plans() && !is_confirmed(recover, &survivor, &report).await? {
         document["created"] = json!(false);
         return output::result(global.output, &document, || {
             format!("{report}\nnothing was changed; {}", confirmation(&survivor))
         });
     }
+    let keys = read_keys(&recover.key_file, recover.allow_unencrypted)?;
+    let generations = restoring.generations(None, keys, config).await?;
+    let (origin, mut desk) = (
+        Origin::of_survivor(survivor, &*engine),
+        Desk::new(directory, 0, false),
+    );
+    let asked = Box::pin(Asked::ask(&order, origin, generations, &mut desk))
+        .await
+        .map_err(failed)?;
+    if restoring.only_plans() {
+        return restoring.plan(&asked, &mut desk, global).await;
+    }
+    let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(failed)?;
 
-    data_dir::keep_new_files_private();
-    let directory = &config.node.data_dir;
     data_dir::create(directory)?;
     let copied = engine.checkpoint(directory).await;
     copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
-    drop(engine);
-    let copy = open_engine(directory).await?;
-    let erased = erase_again(recover, config, &survivor, &copy).await;
-    let advice = format!(
-        "the copy in {} is of no use; delete it before the next attempt",
-        directory.display()
-    );
-    let ((erasures, erased), (left_out, named)) = erased.inspect_err(|_| note!("{advice}"))?;
-    let founded = holdfast_consensus::found_from_survivor(&*copy, SHARD, &cluster).await;
-    founded.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
-    drop(copy);
+    let made = Box::pin(prepared.carry_out(open_engine(directory).await?, &mut desk)).await;
+    let made = made.map_err(failed).inspect_err(|_| {
+        note!(
+            "the copy in {} is of no use; delete it before the next attempt",
+            directory.display()
+        );
+    })?;
     data_dir::give_to_owner(directory)?;
 
-    let mut document = document(&survivor);
+    let told = Told::of(&made, &desk);
     document["created"] = json!(true);
     document["data_dir"] = json!(directory);
-    document["cluster_id"] = json!(cluster.cluster_id.to_string());
-    document["node_id"] = json!(cluster.node_id);
-    document["erasures"] = erasures;
-    document["left_out"] = left_out;
+    document["cluster_id"] = json!(order.new.cluster_id.to_string());
+    document["node_id"] = json!(order.new.node_id);
+    told.add_to(&mut document);
     output::result(global.output, &document, || {
         format!(
-            "{report}\n{erased}\n{named}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
+            "{report}\n{}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
+            told.text,
             directory.display(),
             recover.config.display()
         )
     })
     .map_err(|failure| failure.after("the new cluster was created"))
-}
-
-/// A part of the result, as JSON and as lines.
-type Report = (Value, String);
-
-/// Repeats the erasures that only the lost members had, and names their restrictions and changes of
-/// credentials. The ledger and the archived log are looked for where the new cluster keeps its own.
-async fn erase_again(
-    recover: &Recover,
-    config: &Config,
-    survivor: &Survivor,
-    copy: &Arc<dyn Engine>,
-) -> Result<(Report, Report), Failure> {
-    let given = recover.key_file.iter().map(|path| read_key(path));
-    let given = Keys {
-        keys: given.collect::<Result<_, _>>()?,
-        allow_unencrypted: recover.allow_unencrypted,
-    };
-    let keys = or_configured(given, config)?;
-    let state = Amending::of_survivor(copy.clone(), SHARD).await;
-    let mut state = state.map_err(|error| with_advice(Failure::new(Exit::Internal, error.to_string())))?;
-    let cluster_id = survivor.cluster_id.to_string();
-    let planned = recover
-        .erasures
-        .plan(None, &cluster_id, &state.view(), &keys, config)
-        .await?;
-    let survived = (state.view(), state.state(), state.position());
-    let left_out = Box::pin(LeftOut::read(&planned.archives, survived, config)).await?;
-    let erased = planned.apply(&mut state).await?;
-    Ok((erased, left_out.name(state.view())?))
 }
 
 /// What the report says, as JSON.

@@ -36,7 +36,7 @@ pub(crate) struct Undo {
     /// Only the changes of this account. May be repeated.
     #[arg(long, value_name = "ID", group = "job", value_parser = |id: &str| AccountId::new(id))]
     account: Vec<AccountId>,
-    /// A moment before the job began, such as 2026-01-31T14:00:00Z, or an age such as 2h.
+    /// A moment before the job began, such as 2026-01-31T14:00:00Z or 14:00, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Millis,
     /// Only the changes before this moment.

@@ -12,7 +12,7 @@ use holdfast_client::{CallOptions, Client, ClientConfig, TlsOptions, v1};
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    duration, duration_with_unit, entries, field_name, not_empty, pair, since, token_text,
+    duration, duration_with_unit, entries, field_name, not_empty, pair, since, time_of_day, token_text,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;

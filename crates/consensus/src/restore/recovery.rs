@@ -98,6 +98,16 @@ impl Survivor {
     }
 }
 
+/// The entries of a stopped node's log from this index on, in their stored form.
+pub fn stored_entries(
+    view: &dyn View,
+    shard: ShardId,
+    from: u64,
+) -> impl Iterator<Item = Result<Bytes, EngineError>> {
+    let (from, to) = (keys::log(shard, from), keys::log(shard, u64::MAX));
+    rows(view, Family::RaftLog, &from, &to).map(|row| Ok(row?.1))
+}
+
 /// Makes the directory of a stopped node that of the only member of a new cluster. Use it on a
 /// copy, because the node can never return to its old cluster.
 pub async fn found_from_survivor(

@@ -36,10 +36,11 @@ pub(crate) async fn carry_out(
     let realm = admit(&calls.writer, &mutation, call).await?;
     let (name, request) = request_of(mutation, &realm.value, call)?;
     let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
+    let actor = request.actor.actor.clone();
     let done = write::run(&calls.writer, request, call.deadline, permit).await;
     calls
         .writers
-        .count(call.caller.as_str(), std::slice::from_ref(&done));
+        .count(call.caller.as_str(), &actor, std::slice::from_ref(&done));
     Ok(with_holds_audited(calls, call, is_undo, (name, done?)))
 }
 
@@ -95,12 +96,16 @@ pub(crate) async fn carry_out_all(
             realm
         }));
     }
+    let actor = requests
+        .last()
+        .map(|last| last.actor.actor.clone())
+        .unwrap_or_default();
     let answers: Vec<Answer> = if requests.is_empty() {
         Vec::new()
     } else {
         write::run_all(&calls.writer, requests, call.deadline, permit, turn).await?
     };
-    calls.writers.count(call.caller.as_str(), &answers);
+    calls.writers.count(call.caller.as_str(), &actor, &answers);
     let mut answers = answers.into_iter();
     let answered = realms.into_iter().map(|realm| {
         let realm = realm?;

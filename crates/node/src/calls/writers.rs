@@ -17,6 +17,8 @@ use super::load::SECONDS;
 const CALLERS_MAX: usize = 100;
 /// A caller is forgotten this long after its last write.
 const KEPT_MS: u64 = 3_600_000;
+/// The number of actors that are kept for each caller.
+const ACTORS_MAX: usize = 3;
 
 /// The callers that have written lately, and the time at which the current second began.
 pub(crate) struct Writers(Mutex<(BTreeMap<String, Counts>, Millis)>);
@@ -27,6 +29,9 @@ struct Counts {
     writes: u64,
     first: Millis,
     last: Millis,
+    last_success: Option<Millis>,
+    /// Newest first.
+    actors: VecDeque<String>,
 }
 
 impl Writers {
@@ -34,8 +39,8 @@ impl Writers {
         Writers(Mutex::new((BTreeMap::new(), now)))
     }
 
-    /// Counts the writes that had these answers.
-    pub(crate) fn count<T, E>(&self, caller: &str, answers: &[Result<T, E>]) {
+    /// Counts the writes that had these answers. `actor` may be empty.
+    pub(crate) fn count<T, E>(&self, caller: &str, actor: &str, answers: &[Result<T, E>]) {
         let done = answers.iter().filter(|answer| answer.is_ok()).count();
         let (callers, now) = &mut *self.0.lock();
         let counts = match callers.get_mut(caller) {
@@ -51,6 +56,8 @@ impl Writers {
                     writes: 0,
                     first: *now,
                     last: *now,
+                    last_success: None,
+                    actors: VecDeque::new(),
                 })
             }
         };
@@ -58,6 +65,14 @@ impl Writers {
         counts.seconds[0].1 += answers.len() - done;
         counts.writes += done as u64;
         counts.last = *now;
+        if done > 0 {
+            counts.last_success = Some(*now);
+        }
+        if !actor.is_empty() && counts.actors.front().is_none_or(|last| last != actor) {
+            counts.actors.retain(|other| other != actor);
+            counts.actors.push_front(actor.to_owned());
+            counts.actors.truncate(ACTORS_MAX);
+        }
     }
 
     /// To be called once a second, when the counters of the load are copied.
@@ -81,6 +96,8 @@ impl Writers {
             writes: counts.writes,
             first_time: Some(time::timestamp(counts.first)),
             last_time: Some(time::timestamp(counts.last)),
+            last_success_time: counts.last_success.map(time::timestamp),
+            actors: counts.actors.iter().cloned().collect(),
         };
         self.0.lock().0.iter().map(message).collect()
     }
@@ -91,12 +108,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn refused_writes_do_not_look_like_a_failed_stop() {
+        let writers = Writers::new(Millis(1_000));
+        for actor in ["a", "b", "c", "b"] {
+            writers.count("job", actor, &[Ok::<(), ()>(())]);
+        }
+        writers.next_second(Millis(9_000));
+        writers.count("job", "d", &[Err::<(), ()>(())]);
+        let job = writers.recent(Duration::ZERO).remove(0);
+        let seconds = [job.last_success_time, job.last_time].map(|time| time.unwrap().seconds);
+        assert_eq!((seconds, job.actors.join(" ")), ([1, 9], "d b c".into()));
+    }
+
+    #[test]
     fn many_names_do_not_displace_a_busy_caller_and_all_are_forgotten() {
         let writers = Writers::new(Millis(0));
         let recent = || writers.recent(Duration::from_secs(2));
-        writers.count("job", &[Ok(()), Ok(()), Err(())]);
+        writers.count("job", "", &[Ok(()), Ok(()), Err(())]);
         for name in 0..1_000 {
-            writers.count(&format!("other-{name}"), &[Ok::<(), ()>(())]);
+            writers.count(&format!("other-{name}"), "", &[Ok::<(), ()>(())]);
         }
         assert_eq!(recent().len(), CALLERS_MAX);
         let job = || {

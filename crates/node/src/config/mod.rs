@@ -85,6 +85,12 @@ impl Config {
         let of_backups = self.backup.as_ref().and_then(|backup| backup.key_file.as_deref());
         of_backups.or(self.erasure.ledger_key_file.as_deref())
     }
+
+    /// The pause between two copies of the ledger.
+    pub(crate) fn ledger_interval(&self) -> std::time::Duration {
+        let of_backups = self.backup.as_ref().map(|backup| backup.log_interval_seconds);
+        std::time::Duration::from_secs(of_backups.unwrap_or(60))
+    }
 }
 
 /// `[erasure]`

@@ -128,7 +128,9 @@ impl Problem {
             self,
             Problem::NoKey
                 | Problem::OtherHistory(_)
-                | Problem::Backup(BackupError::Key(_) | BackupError::OtherFounding { .. })
+                | Problem::Backup(
+                    BackupError::Key(_) | BackupError::OtherFounding { .. } | BackupError::OfOriginal { .. }
+                )
         )
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod backups;
 pub(crate) mod certificates;
 pub(crate) mod due;
 pub(crate) mod expiry;
+pub(crate) mod fence;
 pub(crate) mod founding;
 pub(crate) mod indexing;
 pub(crate) mod log_clock;

@@ -97,6 +97,9 @@ impl Duties {
 pub(crate) enum Place {
     /// The leader, while its clock can be trusted.
     Leader,
+    /// The same, unless a restore has replaced the cluster. Its successor then decides what happens
+    /// to accounts.
+    UnfencedLeader,
     EveryNode,
 }
 
@@ -151,7 +154,11 @@ impl Step {
 
 impl Duty {
     fn is_here(&self) -> bool {
-        self.place == Place::EveryNode || self.shard.leadership().is_me
+        self.place == Place::EveryNode || (self.shard.leadership().is_me && !self.is_fenced())
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.place == Place::UnfencedLeader && self.shard.successor().is_some()
     }
 
     /// Repeats a round until the node stops.
@@ -167,7 +174,7 @@ impl Duty {
             .is_ok()
         {
             let mut pause = pause;
-            if is_anywhere || self.shard.node.clock_guard.trusted() {
+            if is_anywhere || (self.shard.node.clock_guard.trusted() && !self.is_fenced()) {
                 self.report.lock().begin_round();
                 let ended = match self.has_planted_failure.load(Ordering::Relaxed) {
                     true => Err(Failure::new(Reason::Internal, "a test has planted this failure")),

@@ -9,7 +9,7 @@ use holdfast_wire::v1;
 use crate::base::alarms::Condition;
 use crate::base::lifecycle::Phase;
 use crate::calls::access;
-use crate::duties::{backups, certificates, log_clock};
+use crate::duties::{backups, certificates, fence, log_clock};
 use crate::members::{founding, rebuilding, replicas, roster, zones};
 use crate::observe::Observer;
 use crate::observe::events::{self, Events};
@@ -118,6 +118,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
         found.extend(lagging);
     }
     found.extend(log_clock::condition(&observer.shard));
+    found.extend(fence::condition(&observer.shard));
     found.extend(certificates::conditions(&observer.node));
     found.extend(backups::condition(&observer.backups));
     found.extend(observer.privacy.conditions());

@@ -77,6 +77,11 @@ pub(crate) async fn of_cluster(
             .flat_map(|rules| rules.value.stopped.keys().cloned())
             .collect(),
         callers_hidden: false,
+        stop_times: rules
+            .iter()
+            .flat_map(|rules| &rules.value.stopped)
+            .map(|(caller, at)| (caller.clone(), time::timestamp(*at)))
+            .collect(),
     })
 }
 
@@ -102,6 +107,7 @@ impl Newest {
         if transport::knows_callers(observer.node.tls.as_ref()) && !is_guarded {
             overview.callers_hidden = true;
             overview.stopped_callers.clear();
+            overview.stop_times.clear();
             for load in overview.nodes.iter_mut().filter_map(|node| node.load.as_mut()) {
                 load.callers.clear();
             }

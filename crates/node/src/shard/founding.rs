@@ -5,6 +5,7 @@
 
 use holdfast_backup::{BackupError, Place};
 use holdfast_consensus::{Founding, TwoClusters};
+use holdfast_storage::schema::ledger;
 use holdfast_types::{Millis, NodeId};
 use holdfast_wire::internal::{self, ForwardHeader};
 use holdfast_wire::status::{ErrorView, Problem, Reason};
@@ -58,7 +59,8 @@ impl Shard {
     /// Whether the place is reserved for this node's founding. `false`: it is not reserved.
     ///
     /// # Errors
-    /// Also if it is reserved for another founding. This node must then change nothing there.
+    /// Also if it is reserved for another founding, or this cluster is a copy of one that uses the
+    /// place. This node must then change nothing there.
     pub(crate) async fn check_place(&self, place: &Place) -> Result<bool, BackupError> {
         let found = place.foundings(&self.node.cluster_id().to_string()).await?;
         match found.iter().find_map(|other| self.group.meet(None, *other)) {
@@ -66,7 +68,13 @@ impl Shard {
                 let place = place.shown().to_owned();
                 Err(BackupError::OtherFounding { place, own, other })
             }
-            None => Ok(!found.is_empty()),
+            None if !found.is_empty() => Ok(true),
+            None => {
+                // A row that cannot be read has stopped the node.
+                let originals = self.look(ledger::stages).map(|stages| stages.value.copy_of);
+                place.refuse_copy_of(&originals.unwrap_or_default()).await?;
+                Ok(false)
+            }
         }
     }
 

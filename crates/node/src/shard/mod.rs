@@ -8,6 +8,7 @@
 
 pub(crate) mod collections;
 mod expiry;
+pub(crate) mod fence;
 pub(crate) mod founding;
 pub(crate) mod holds;
 pub(crate) mod keys;
@@ -31,6 +32,7 @@ use holdfast_storage::engine::{Engine, EngineError, Usage, View};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{ConsistencyToken, Family, Feature, Placement, Realm, RealmNumber, ShardId};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use parking_lot::Mutex;
 
 use self::keys::OpenKeys;
 use self::realm_cache::RealmCache;
@@ -51,6 +53,7 @@ pub(crate) struct Shard {
     pub(crate) realms: RealmCache,
     pub(crate) access: AccessCache,
     pub(crate) keys: OpenKeys,
+    pub(crate) fence: Mutex<fence::Sighting>,
 }
 
 impl Shard {
@@ -62,6 +65,7 @@ impl Shard {
             engine,
             realms: RealmCache::default(),
             access: AccessCache::default(),
+            fence: Mutex::default(),
         }
     }
 

@@ -11,11 +11,11 @@ use crate::base::budget::{self, Conditions, Lane, Steering};
 use crate::base::failure::Failure;
 use crate::base::lifecycle::Phase;
 use crate::calls::audit;
-use crate::duties::runner::Place::{EveryNode, Leader};
+use crate::duties::runner::Place::{EveryNode, Leader, UnfencedLeader};
 use crate::duties::runner::{Duty, Place};
 use crate::duties::{
-    TICK, backups, certificates, due, expiry, founding, indexing, log_clock, privacy, realms, retention,
-    scrubbing, upgrades,
+    TICK, backups, certificates, due, expiry, fence, founding, indexing, log_clock, privacy, realms,
+    retention, scrubbing, upgrades,
 };
 use crate::members::{applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones};
 use crate::metric_definitions::BULK_WIDTH;
@@ -43,11 +43,11 @@ const DUTIES: &[Row] = &[
         |_, duty| founding::found_realm(&duty.writer).boxed()),
     ("log_clock", Leader, SOON, Lane::deferrable,
         |_, duty| log_clock::keep(&duty.writer).boxed()),
-    ("due_changes", Leader, SWEEP, Lane::with_deadline,
+    ("due_changes", UnfencedLeader, SWEEP, Lane::with_deadline,
         |parts, duty| due::make_due(&parts.calls, duty).boxed()),
-    ("realm_purges", Leader, SWEEP, Lane::with_deadline,
+    ("realm_purges", UnfencedLeader, SWEEP, Lane::with_deadline,
         |_, duty| realms::purge_due(duty).boxed()),
-    ("retention", Leader, SWEEP, Lane::with_deadline,
+    ("retention", UnfencedLeader, SWEEP, Lane::with_deadline,
         |_, duty| privacy::retaining::lead(duty).boxed()),
     ("search_indexes", Leader, TICK, Lane::deferrable,
         |_, duty| indexing::sweep(duty).boxed()),
@@ -135,6 +135,7 @@ pub(super) fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()
     spawn("tokens", privacy::root_key::keep_tokens(shard.clone()).boxed());
     if node.config.ledger_place().is_some() {
         spawn("the ledger", privacy::ledger::keep(parts.privacy.clone()).boxed());
+        spawn("the fence", fence::watch(writer.clone()).boxed());
     }
     if node.tls.is_some() {
         spawn(

@@ -119,6 +119,7 @@ pub async fn start(
     let health = Health::new();
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
     internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
+    Box::pin(crate::duties::fence::look_first(&observer.shard)).await;
     let mut background = background::start(&observer, &health);
     if let Err(error) = Box::pin(founding::at_start(&observer.shard)).await {
         observer.node.lifecycle.advance(Phase::Stopped);

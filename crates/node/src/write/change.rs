@@ -15,6 +15,7 @@ use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
 use super::{Writer, feature_level};
 use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
+use crate::shard::fence;
 use crate::shard::reads::read_barrier;
 
 /// How many times a change is attempted while other requests change its rows, too.
@@ -27,6 +28,7 @@ pub(crate) enum Basis {
     /// changes, but it cannot write either.
     Applied,
     /// All that were acknowledged. An answer that writes nothing, such as a stale etag, needs this.
+    /// It is for the changes of callers, so a replaced cluster refuses it.
     Acknowledged(Deadline),
 }
 
@@ -94,6 +96,9 @@ impl Writer {
                 value,
             } = decide(&view)?;
             drop(view);
+            if let (Basis::Acknowledged(_), Some(_)) = (basis, &mutation) {
+                fence::refuse(shard.successor().as_deref())?;
+            }
             if let Some((feature, deadline)) = needed {
                 feature_level::ensure(self, feature, deadline).await?;
             }

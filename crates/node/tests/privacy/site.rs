@@ -1,16 +1,18 @@
 //! Clusters of one node that share a place for their ledgers, and are made from each other's
 //! states.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_backup::{Doubt, Erasing, Keys, Later, Lineage, Place, Repeated};
-use holdfast_consensus::{Amending, NewCluster, PeerAddresses, found_from_survivor};
+use holdfast_backup::{
+    Asked, BackupError, Doubt, Generations, Keys, Later, Lineage, Order, Origin, Place, Repeated, Scratch,
+    Surroundings,
+};
+use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::ledger;
-use holdfast_types::{Actor, Clock, ClusterId, ShardId};
+use holdfast_types::{Clock, ClusterId, Millis, ShardId};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use uuid::{NoContext, Timestamp, Uuid};
@@ -104,7 +106,7 @@ impl Site {
                 "unmerge" => ("UndoMerge", json!({})),
                 other => panic!("{other}"),
             };
-            let now = Timestamp::from_unix(NoContext, Ahead(self.hours).now().0 / 1_000, 0);
+            let now = Timestamp::from_unix(NoContext, Clock::now(&Ahead(self.hours)).0 / 1_000, 0);
             request["name"] = name(words[1]).into();
             request["requestId"] = Uuid::new_v7(now).to_string().into();
             self.api().ok(verb, request).await;
@@ -189,6 +191,16 @@ pub(super) struct Choices<'c> {
     pub(super) hours: u64,
 }
 
+impl Surroundings for Ahead {
+    fn now(&self) -> Millis {
+        Clock::now(self)
+    }
+
+    fn scratch(&mut self) -> Result<Scratch, BackupError> {
+        unreachable!("these clusters archive no log")
+    }
+}
+
 impl Saved {
     pub(super) fn disk(&self) -> FaultyDisk {
         self.disk.restore_checkpoint(Path::new(&self.path), 1).unwrap()
@@ -207,6 +219,7 @@ impl Saved {
                 .iter()
                 .map(|(id, counts)| (id.to_string(), *counts))
                 .collect(),
+            ..Lineage::default()
         };
         let (place, state) = (
             Place::open(self.place.path().to_str().unwrap()).unwrap(),
@@ -228,29 +241,8 @@ impl Saved {
 
     /// Fails with the reason why the restore is refused.
     pub(super) async fn try_restore(&self, choices: Choices<'_>) -> Result<(Site, Repeated), String> {
-        let later = self.later(choices.relatives, &Keys::default()).await;
-        assert_eq!(later.doubt(false), None);
         let mut site = Site::lay_out(&self.place, self.disk(), choices.hours);
         let engine: Arc<dyn Engine> = Arc::new(site.cluster.disks[&1].open().unwrap());
-        let mut state = Amending::of_survivor(engine.clone(), ShardId(0)).await.unwrap();
-        let erasing = Erasing {
-            cluster_id: &self.id.to_string(),
-            later: &later,
-            spared: &choices.spared.iter().map(|id| name(id)).collect::<BTreeSet<_>>(),
-            pause_ms: choices.pause_hours * 3_600_000,
-            actor: &Actor::default(),
-            ring: &Arc::default(),
-            now: Ahead(choices.hours).now(),
-        };
-        let wrong = erasing.wrongly_spared(&state.view()).unwrap();
-        if !wrong.is_empty() {
-            let lines: Vec<_> = wrong.iter().map(|(name, why)| format!("{name} {why}")).collect();
-            return Err(lines.join("\n"));
-        }
-        let repeated = erasing
-            .apply(&mut state)
-            .await
-            .map_err(|error| error.to_string())?;
         let at = site.cluster.addresses(1);
         let new = NewCluster {
             cluster_id: ClusterId(site.id),
@@ -262,8 +254,31 @@ impl Saved {
                 directory: None,
             },
         };
-        found_from_survivor(&*engine, ShardId(0), &new).await.unwrap();
-        drop((state, engine));
+        let relatives = choices
+            .relatives
+            .iter()
+            .map(|(id, counts)| (id.to_string(), *counts));
+        let order = Order {
+            relatives: relatives.collect(),
+            spared: choices.spared.iter().map(|id| name(id)).collect(),
+            pause_ms: choices.pause_hours * 3_600_000,
+            ..Order::new(new)
+        };
+        let place = Place::open(self.place.path().to_str().unwrap()).unwrap();
+        let generations = Generations::read(vec![place], Keys::default(), None)
+            .await
+            .unwrap();
+        let origin = Origin::of_survivor(Survivor::read(&engine, ShardId(0)).await.unwrap(), &*engine);
+        let mut around = Ahead(choices.hours);
+        let asked = Box::pin(Asked::ask(&order, origin, generations, &mut around))
+            .await
+            .unwrap();
+        let prepared = Box::pin(asked.prepare(&mut around)).await.unwrap();
+        let report = Box::pin(prepared.carry_out(engine, &mut around)).await;
+        let repeated = report
+            .map_err(|error| error.to_string().replace("--spare: ", ""))?
+            .erased
+            .repeated;
         site.run().await;
         Ok((site, repeated))
     }

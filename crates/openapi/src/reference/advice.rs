@@ -56,6 +56,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("MERGE_FORBIDDEN", "After LEGAL_HOLD or HAS_MERGES, [merge](../support.md#merge-two-accounts) the other way round. After DELETED, undo the deletion first."),
     ("ROLE_MISSING", "Ask an operator for the [role](../access.md#roles) in `missing_role`. If it is `pipeline`, the caller may have used up its [allowance](../access.md#allowances)."),
     ("CALLER_STOPPED", "Ask the operator who has [stopped it](../access.md#stop-a-caller). Afterwards, retry with the same ID."),
+    ("CLUSTER_REPLACED", "Connect to the new cluster. If the [replacement](../backups.md#the-fence) was a mistake, an operator lifts the fence."),
     ("OPERATOR_NEEDED", "Include the role `operator` for your own name, or let another operator make the change."),
     ("CERTIFICATE_REVOKED", "Ask an operator for a [new certificate](../access.md#revoke-a-certificate)."),
     ("CERTIFICATE_EXPIRED", "[Renew the certificate](../operating.md#renew-certificates). If it is not valid yet, check the clocks."),
@@ -82,6 +83,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
 pub(super) const ALARMS: &[(&str, &str)] = &[
     ("DISK_FULL", "[Free some space](../operating.md#the-disk-runs-full), or enlarge the disk."),
     ("NO_LEADER", "[Start the missing nodes](../operating.md#the-quorum-is-lost). The alarm names the addresses that do not answer."),
+    ("CLUSTER_REPLACED", "Move the clients to the new cluster, and stop this one. If the replacement was a mistake, [lift the fence](../backups.md#the-fence)."),
     ("CLOCK_LEAPT", "Check the time on the nodes. Correct their clocks, or run `holdfast cluster confirm-time` if they are right. See [The clocks were wrong](../operating.md#the-clocks-were-wrong)."),
     ("CLOCK_SKEW", "Check the machine's time synchronisation. The node does not lead until its clock is right."),
     ("MEMBER_LAGS", "Check the member's process, disk and [link](../regions.md#slow-links). If it will not come back, [replace it](../operating.md#replace-a-lost-machine)."),

@@ -82,6 +82,8 @@ pub enum Chapter {
         /// How many chapters before this one. It may be one of an earlier cluster.
         back: usize,
     },
+    /// A restore replaces the cluster while it serves. Then the fence is lifted.
+    Fence,
     /// An account is deleted by mistake, and purged. A restore spares it.
     Spare,
     /// A member is cut off, and later the others are lost. It is recovered, and the new cluster

@@ -20,10 +20,11 @@ use crate::workload::request::request_id;
 pub(super) const WITNESS: &str = "witness";
 const COLLECTION: &str = "notes";
 /// The refusals that people may meet. They are answers, so the request is not sent again.
-const REFUSALS: [&str; 11] = [
+const REFUSALS: [&str; 12] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
     "CALLER_STOPPED",
+    "CLUSTER_REPLACED",
     "CREDENTIAL_NOT_FOUND",
     "ETAG_MISMATCH",
     "ITEM_NOT_FOUND",

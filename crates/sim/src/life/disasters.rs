@@ -1,11 +1,11 @@
 //! Chapters in which a new cluster takes the place of a lost one, with the steps of `holdfast
 //! backup restore` and `holdfast recover`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_backup::{Keys, Lineage, LogArchive, Manifest, Place, restore};
-use holdfast_consensus::{Amending, Moment, found_from_survivor};
+use holdfast_backup::{LogArchive, Manifest, Order, Origin, Place};
+use holdfast_consensus::Survivor;
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{NodeId, ShardId};
@@ -18,7 +18,7 @@ use crate::faults;
 use crate::judges::Violation;
 use crate::judges::person::{Deed, FIRST, Person, Stage};
 use crate::privacy::name;
-use crate::privacy::restores::{Failed, erase_again};
+use crate::privacy::restores::{Failed, make_cluster, order, origin};
 
 const SHARD: ShardId = ShardId(0);
 
@@ -30,7 +30,20 @@ pub(super) struct Checkpoint {
     people: Vec<Person>,
 }
 
-fn failed(error: Failed) -> Violation {
+impl Checkpoint {
+    /// Where a restore finds it.
+    pub(super) async fn origin(&self) -> Result<Origin, Failed> {
+        let manifest = backup_before(self.cluster_id, self.index).await?;
+        origin(manifest.ok_or("the backup is gone")?, self.index)
+    }
+
+    pub(super) async fn await_archive(&self) -> Judged {
+        let is_archived = async || Ok(archived(self.cluster_id).await.map_err(failed)? >= self.index);
+        eventually("nothing lost", "the log is archived", is_archived).await
+    }
+}
+
+pub(super) fn failed(error: Failed) -> Violation {
     Violation::new("nothing lost", format!("no new cluster can be made: {error}"))
 }
 
@@ -74,7 +87,7 @@ impl World<'_> {
     }
 
     /// Chooses a checkpoint. The later ones are no longer part of the history.
-    fn go_back(&self, back: usize) -> Checkpoint {
+    pub(super) fn go_back(&self, back: usize) -> Checkpoint {
         let mut checkpoints = self.checkpoints.borrow_mut();
         let chosen = checkpoints.len().saturating_sub(back + 1);
         checkpoints.truncate(chosen + 1);
@@ -127,8 +140,7 @@ impl World<'_> {
         // Only recorded erasures are promised to last. So this also tests that claim.
         self.await_erasures("recorded", |status| status.recorded_number)
             .await?;
-        let is_archived = async || Ok(archived(then.cluster_id).await.map_err(failed)? >= then.index);
-        eventually("nothing lost", "the log is archived", is_archived).await?;
+        then.await_archive().await?;
         for id in self.cluster.present() {
             self.cluster.cut_power(id);
             self.cluster.retire(id);
@@ -140,27 +152,19 @@ impl World<'_> {
     }
 
     /// Each cluster has taken the place of the one before, so the erasures of all count.
-    fn lineage(&self, of: Uuid) -> Lineage {
+    pub(super) fn relatives(&self, of: Uuid) -> BTreeMap<String, bool> {
         let others = self.cluster.cluster_ids().into_iter().filter(|id| *id != of);
-        Lineage {
-            cluster_id: of.to_string(),
-            relatives: others.map(|id| (id.to_string(), true)).collect(),
-        }
+        others.map(|id| (id.to_string(), true)).collect()
     }
 
     async fn restored(&self, then: &Checkpoint, spared: &BTreeSet<String>) -> Result<FaultyDisk, Failed> {
-        let (place, new) = (Place::open(PLACE)?, self.cluster.successor());
-        let manifest = backup_before(then.cluster_id, then.index)
-            .await?
-            .ok_or("the backup is gone")?;
-        let disk = self.cluster.new_disk(new.node_id, 0);
-        let (moment, engine) = (Some(Moment::Index(then.index)), Arc::new(disk.open()?));
-        let replayed = restore(&place, &manifest, moment, &Keys::default(), engine, |_| {}).await?;
-        let mut state = replayed.restored.amend(replayed.position).await?;
-        erase_again(&mut state, &self.lineage(then.cluster_id), spared).await?;
-        let position = state.position();
-        drop(state);
-        replayed.restored.found(&new, position).await?;
+        let order = Order {
+            relatives: self.relatives(then.cluster_id),
+            spared: spared.clone(),
+            ..order(self.cluster.successor())
+        };
+        let disk = self.cluster.new_disk(order.new.node_id, 0);
+        make_cluster(&order, then.origin().await?, Arc::new(disk.open()?)).await?;
         Ok(disk)
     }
 
@@ -168,10 +172,12 @@ impl World<'_> {
         let disk = self.cluster.disk(survivor);
         self.cluster.wipe(survivor);
         let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
-        let mut state = Amending::of_survivor(engine.clone(), SHARD).await?;
-        erase_again(&mut state, &self.lineage(self.cluster.id()), &BTreeSet::new()).await?;
-        drop(state);
-        found_from_survivor(&*engine, SHARD, &self.cluster.successor()).await?;
+        let order = Order {
+            relatives: self.relatives(self.cluster.id()),
+            ..order(self.cluster.successor())
+        };
+        let origin = Origin::of_survivor(Survivor::read(&engine, SHARD).await?, &*engine);
+        make_cluster(&order, origin, engine).await?;
         Ok(disk)
     }
 

@@ -49,6 +49,9 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
             restarts: dice.percent(50),
         });
     }
+    if dice.percent(50) {
+        chapters.push(Chapter::Fence);
+    }
     dice.shuffle(&mut chapters[2..]);
     run.network.kbit_per_s = NonZeroU64::new(dice.between(100, 1_000) * 1_000);
     // The limits for catching up do not allow for many lost messages.

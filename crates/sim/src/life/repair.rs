@@ -65,7 +65,7 @@ impl World<'_> {
     }
 
     /// Returns the id of the new credential.
-    async fn add_under(&self, id: &str, etag: &str) -> Judged<Option<String>> {
+    pub(super) async fn add_under(&self, id: &str, etag: &str) -> Judged<Option<String>> {
         let new = self.passkey();
         let added = change!(
             self,
@@ -81,7 +81,7 @@ impl World<'_> {
             .map(|added| added.credential_id))
     }
 
-    async fn restrict_under(&self, id: &str, etag: &str) -> Judged<bool> {
+    pub(super) async fn restrict_under(&self, id: &str, etag: &str) -> Judged<bool> {
         let restricted = change!(
             self,
             add_restriction,
@@ -94,7 +94,7 @@ impl World<'_> {
         Ok(restricted.is_some())
     }
 
-    async fn revoke_under(&self, id: &str, credential: &str, etag: &str) -> Judged<bool> {
+    pub(super) async fn revoke_under(&self, id: &str, credential: &str, etag: &str) -> Judged<bool> {
         let revoked = change!(
             self,
             revoke_credential,

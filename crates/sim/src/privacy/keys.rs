@@ -50,13 +50,16 @@ pub(crate) fn source_of(node: NodeId) -> RootKeySource {
     source(if node == LATE_NODE { LATE } else { USUAL })
 }
 
+/// The root keys of all times.
+pub(crate) fn archived() -> RootKeys {
+    RootKeys::new(source(ARCHIVED), None)
+}
+
 /// The data keys of a state, for a judge.
 pub(crate) fn ring_of(view: &dyn View) -> Result<Arc<Keyring>, EngineError> {
     let (stored, ring) = (schema::keys::read(view)?.value.keys, Keyring::default());
     let wrapped: Vec<_> = stored.iter().map(WrappedKey::to_wrapped).collect();
-    let opened = RootKeys::new(source(ARCHIVED), None)
-        .unwrap(&wrapped)
-        .now_or_never();
+    let opened = archived().unwrap(&wrapped).now_or_never();
     let opened = opened
         .and_then(Result::ok)
         .expect("this source has all versions, and never waits");

@@ -1,18 +1,20 @@
 //! Restores moments in the middle of stories, repeats the later erasures, and compares the result
 //! with the notes. Then the ledger loses a file, which a restore must notice.
 
-use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, find_person, kind};
-use holdfast_backup::{Erasing, Keys, Later, Ledger, Lineage, Manifest, Place, restore};
-use holdfast_consensus::{Amending, Moment};
-use holdfast_keys::Keyring;
-use holdfast_storage::engine::View;
+use holdfast_backup::{
+    Asked, BackupError, Chosen, Generations, Keys, Later, Ledger, Lineage, Manifest, Order, Origin, Place,
+    Scratch, Surroundings,
+};
+use holdfast_consensus::{Moment, NewCluster, PeerAddresses};
+use holdfast_storage::engine::{Engine, View};
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{AccountId, AccountState, Actor, Clock};
+use holdfast_types::{AccountId, AccountState, Clock, ClusterId, Millis};
+use uuid::Uuid;
 
 use super::{Fate, People, REALM, keys};
 use crate::backups::PLACE;
@@ -24,28 +26,69 @@ const CHOICES: u64 = 402;
 
 pub(crate) type Failed = Box<dyn Error + Send + Sync>;
 
-/// Repeats what the ledgers have after a restored or recovered state.
-pub(crate) async fn erase_again(
-    state: &mut Amending,
-    lineage: &Lineage,
-    spared: &BTreeSet<String>,
-) -> Result<(), Failed> {
-    let later = Later::read(&[Place::open(PLACE)?], lineage, &*state.view(), &Keys::default()).await?;
-    if let Some(doubt) = later.doubt(false) {
-        return Err(doubt.into());
+/// The machine on which an operator runs a restore.
+struct Operator;
+
+impl Surroundings for Operator {
+    fn now(&self) -> Millis {
+        SkewedClock::default().now()
     }
-    let ring = keys::ring_of(&*state.view())?;
-    let erasing = Erasing {
-        cluster_id: &lineage.cluster_id,
-        later: &later,
-        spared,
-        actor: &Actor::default(),
-        ring: &ring,
-        now: SkewedClock::default().now(),
-        pause_ms: 0,
-    };
-    erasing.apply(state).await?;
+
+    fn scratch(&mut self) -> Result<Scratch, BackupError> {
+        Ok(Scratch {
+            engine: Arc::new(FaultyDisk::new(0).open()?),
+            guard: Box::new(()),
+        })
+    }
+}
+
+/// An order without a purpose, with all root keys.
+pub(crate) fn order(new: NewCluster) -> Order {
+    let mut order = Order::new(new);
+    order.root.keys = Some(keys::archived());
+    order
+}
+
+/// An order for a cluster that never runs.
+pub(crate) fn order_for_trial(number: u64) -> Order {
+    order(NewCluster {
+        cluster_id: ClusterId(Uuid::from_u64_pair(1, number)),
+        node_id: 1,
+        addresses: PeerAddresses::default(),
+    })
+}
+
+/// This backup, continued up to a log entry.
+pub(crate) fn origin(manifest: Manifest, index: u64) -> Result<Origin, Failed> {
+    Ok(Origin::Backup(Box::new(Chosen {
+        place: Place::open(PLACE)?,
+        manifest,
+        until: Some(Moment::Index(index)),
+    })))
+}
+
+/// Does what `holdfast backup restore` and `holdfast recover` do.
+pub(crate) async fn make_cluster(
+    order: &Order,
+    origin: Origin,
+    engine: Arc<dyn Engine>,
+) -> Result<(), Failed> {
+    let (places, new_id) = (vec![Place::open(PLACE)?], order.new.cluster_id.to_string());
+    let generations = Generations::read(places, Keys::default(), Some(new_id)).await?;
+    let asked = Box::pin(Asked::ask(order, origin, generations, &mut Operator)).await?;
+    let prepared = Box::pin(asked.prepare(&mut Operator)).await?;
+    Box::pin(prepared.carry_out(engine, &mut Operator)).await?;
     Ok(())
+}
+
+/// The rows of the people's realm in a state.
+pub(crate) fn rows_in(view: &Arc<dyn View>) -> Result<RowView, Failed> {
+    let realms: Vec<_> = schema::realm::all(&**view).collect::<Result<_, _>>()?;
+    let realm = realms
+        .into_iter()
+        .find(|realm| REALM.ends_with(realm.value.id.as_str()));
+    let rows = RowView::new(view.clone(), Arc::new(realm.ok_or("the realm is missing")?));
+    Ok(rows.opening(&keys::ring_of(&**view)?))
 }
 
 impl People {
@@ -71,7 +114,7 @@ impl People {
             ..Lineage::default()
         };
         for moment in moments.into_iter().take(2) {
-            Box::pin(self.restore(&place, &manifest, &lineage, moment)).await?;
+            Box::pin(self.restore(&manifest, moment)).await?;
         }
         let (places, keys) = ([place.clone()], Keys::default());
         let empty = FaultyDisk::new(0).written();
@@ -93,38 +136,17 @@ impl People {
         Ok(())
     }
 
-    async fn restore(
-        &self,
-        place: &Place,
-        manifest: &Manifest,
-        lineage: &Lineage,
-        moment: u64,
-    ) -> Result<(), Failed> {
-        let (engine, keys) = (Arc::new(FaultyDisk::new(moment).open()?), Keys::default());
-        let replayed = restore(
-            place,
-            manifest,
-            Some(Moment::Index(moment)),
-            &keys,
-            engine,
-            |_| {},
-        )
-        .await?;
-        let mut state = replayed.restored.amend(replayed.position).await?;
-        erase_again(&mut state, lineage, &BTreeSet::new()).await?;
-        let ring = keys::ring_of(&*state.view())?;
-        self.compare(&state.view(), &ring, moment)
+    async fn restore(&self, manifest: &Manifest, moment: u64) -> Result<(), Failed> {
+        let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(moment).open()?);
+        let origin = origin(manifest.clone(), moment)?;
+        make_cluster(&order_for_trial(moment), origin, engine.clone()).await?;
+        self.compare(&rows_in(&engine.view().into())?, moment)
     }
 
-    fn compare(&self, view: &Arc<dyn View>, ring: &Arc<Keyring>, moment: u64) -> Result<(), Failed> {
-        let realms: Vec<_> = schema::realm::all(&**view).collect::<Result<_, _>>()?;
-        let realm = realms
-            .into_iter()
-            .find(|realm| REALM.ends_with(realm.value.id.as_str()));
-        let rows = RowView::new(view.clone(), Arc::new(realm.ok_or("the realm is missing")?)).opening(ring);
+    fn compare(&self, rows: &RowView, moment: u64) -> Result<(), Failed> {
         let people = self.notes.lock().people.clone();
         for (id, person) in people.iter().filter(|(_, person)| person.complete_at <= moment) {
-            let found = find_person(&rows, &AccountId::new(id.clone())?)?.ok_or("an account is missing")?;
+            let found = find_person(rows, &AccountId::new(id.clone())?)?.ok_or("an account is missing")?;
             let consents = rows
                 .get::<kind::Consents>(&found.id)?
                 .map(|row| row.value)

@@ -33,6 +33,10 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         .with_url(url)
         .with_retry(no_retries())
         .with_client_options(settings.client_options(&["STORAGE_ENDPOINT", "ENDPOINT"], has_keys)?);
+    // Azure's container services name their endpoint for identities without a prefix.
+    if let Some(endpoint) = settings.variables.get("IDENTITY_ENDPOINT") {
+        builder = builder.with_msi_endpoint(endpoint);
+    }
     for (key, value) in settings.known() {
         builder = builder.with_config(key, value);
     }

@@ -21,6 +21,9 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
                 .into(),
         );
     }
+    if let Some(file) = settings.get("APPLICATION_CREDENTIALS") {
+        refuse_other_types(file.trim())?;
+    }
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_url(url)
         .with_retry(no_retries())
@@ -35,4 +38,17 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         versions: settings.versions_or(Versions::RuledOut),
         credentials_hint: "",
     })
+}
+
+/// object_store reads only two types of credentials. It reports a file that cannot be read at all.
+fn refuse_other_types(file: &str) -> Result<(), String> {
+    let content = std::fs::read(file).unwrap_or_default();
+    let content: serde_json::Value = serde_json::from_slice(&content).unwrap_or_default();
+    match content["type"].as_str() {
+        None | Some("service_account" | "authorized_user") => Ok(()),
+        Some(other) => Err(format!(
+            "GOOGLE_APPLICATION_CREDENTIALS: {file} has credentials of the type {other:?}, which Holdfast cannot use; name \
+             the key file of a service account, or set GOOGLE_USE_METADATA_SERVER=true instead"
+        )),
+    }
 }

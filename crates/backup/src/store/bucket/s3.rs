@@ -23,6 +23,17 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
              `aws configure export-credentials --format env` prints them, or unset it to use the machine's role"
         ));
     }
+    // object_store would use the machine's role instead.
+    let mut named = CREDENTIALS.iter().filter(|name| settings.has(name));
+    if named.all(|name| *name == "CONTAINER_CREDENTIALS_FULL_URI")
+        && !uses_machine_role
+        && !settings.has("CONTAINER_AUTHORIZATION_TOKEN_FILE")
+    {
+        return Err(
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI works only with AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"
+                .into(),
+        );
+    }
     let endpoints = ["ENDPOINT_URL_S3", "ENDPOINT_URL", "ENDPOINT"];
     let mut builder = AmazonS3Builder::new()
         .with_url(url)
@@ -84,6 +95,13 @@ mod tests {
             (
                 &[("AWS_ACCESS_KEY_ID", ""), ("AWS_PROFILE", "other")],
                 "AWS_PROFILE is set",
+            ),
+            (
+                &[
+                    ("AWS_ACCESS_KEY_ID", ""),
+                    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9"),
+                ],
+                "only with AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
             ),
         ] {
             let refusal = refusal(variables).unwrap();

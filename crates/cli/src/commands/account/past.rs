@@ -45,7 +45,14 @@ pub(crate) async fn run(past: &Past, global: &Global) -> Result<(), Failure> {
         return output::result(global.output, &document, || show::text(&account));
     }
     if found.steps.is_empty() {
-        note!("the account has not changed in that time");
+        let restored = match found.is_restored && past.since.is_none() {
+            true => "; this cluster was restored, and what happened before is not in its backups",
+            false => "",
+        };
+        note!(
+            "the account has not changed since {}{restored}",
+            holdfast_backup::time_text(found.since)
+        );
     }
     found.steps.into_iter().try_for_each(|step| print(step, global))
 }

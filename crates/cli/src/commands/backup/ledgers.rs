@@ -1,13 +1,12 @@
 //! Which ledgers of erasures `restore`, `verify` and `recover` read, and what to do about a doubt.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use clap::Args;
-use holdfast_backup::{Doubt, Keys, Later, Lineage, Place};
-use holdfast_storage::engine::View;
+use holdfast_backup::{Doubt, Place};
 use uuid::Uuid;
 
-use super::{failed, patience};
+use super::open_place;
 use crate::terminal::args::not_empty;
 use crate::terminal::exit::{Exit, Failure};
 
@@ -28,29 +27,13 @@ pub(super) struct Ledgers {
 }
 
 impl Ledgers {
-    /// These places and those of the options, each once.
-    pub(super) fn places(&self, mut places: Vec<Place>) -> Result<Vec<Place>, Failure> {
-        for name in &self.ledger {
-            places.push(Place::open(name).map_err(failed)?.with_patience(patience()));
-        }
-        places.sort_by(|one, other| one.shown().cmp(other.shown()));
-        places.dedup_by(|one, other| one.shown() == other.shown());
-        Ok(places)
+    /// The places of the options.
+    pub(super) fn places(&self) -> Result<Vec<Place>, Failure> {
+        self.ledger.iter().map(|name| open_place(name)).collect()
     }
 
-    /// The clusters whose changes do not count.
-    pub(super) fn ignored(&self) -> BTreeSet<String> {
-        self.not_erasures_of.iter().map(Uuid::to_string).collect()
-    }
-
-    /// Reads what came after the state in this view, without judging it.
-    pub(super) async fn read(
-        &self,
-        places: &[Place],
-        cluster_id: &str,
-        view: &dyn View,
-        keys: &Keys,
-    ) -> Result<Later, Failure> {
+    /// For related clusters: whether their erasures count.
+    pub(super) fn relatives(&self) -> Result<BTreeMap<String, bool>, Failure> {
         if let Some(both) = self
             .erasures_of
             .iter()
@@ -61,13 +44,9 @@ impl Ledgers {
             )));
         }
         let named = self.erasures_of.iter().chain(&self.not_erasures_of);
-        let lineage = Lineage {
-            cluster_id: cluster_id.to_owned(),
-            relatives: named
-                .map(|id| (id.to_string(), self.erasures_of.contains(id)))
-                .collect(),
-        };
-        Later::read(places, &lineage, view, keys).await.map_err(failed)
+        Ok(named
+            .map(|id| (id.to_string(), self.erasures_of.contains(id)))
+            .collect())
     }
 }
 

@@ -1,149 +1,185 @@
-//! The later restrictions and changes of credentials that a restore leaves out.
-//!
-//! `log` reads the archived entries after the restored state, `trail` keeps what they did to each
-//! account, and `findings` compares that with the state after its erasures were repeated. The
-//! result is a file in the new data directory, which is complete before a node can start there.
+//! The file in the new data directory that names the later restrictions and changes of credentials.
 
-mod findings;
-mod log;
-mod trail;
-
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use holdfast_backup::{Keys, Place, time_text};
-use holdfast_consensus::LogPosition;
-use holdfast_machine::State;
-use holdfast_node::Config;
-use holdfast_storage::engine::View;
-use holdfast_types::{Millis, counted};
+use holdfast_backup::{Author, BackupError, Change, Changes, Finding, OUTDATED, Outcome, Part, time_text};
+use holdfast_types::{CredentialKind, Millis, Restriction};
 use serde::Serialize;
-use serde_json::{Value, json};
-
-use self::findings::Change;
-use self::log::Log;
-use self::trail::Trail;
-use super::scratch::Scratch;
-use super::{open_engine, with_advice};
-use crate::terminal::exit::Failure;
+use serde_json::json;
 
 const FILE: &str = "left-out.jsonl";
 
-/// Where the archived log of a state may be.
-pub(crate) struct Archives {
-    pub(super) cluster_id: String,
-    pub(super) places: Vec<Place>,
-    pub(super) keys: Keys,
-    /// Other clusters whose changes do not count.
-    pub(super) ignored: BTreeSet<String>,
+pub(super) struct LeftOut {
+    pub(super) path: PathBuf,
+    file: Option<BufWriter<File>>,
 }
 
-/// What happened after a state.
-pub(crate) struct LeftOut {
-    /// `None`: no later entry is archived.
-    trail: Option<Trail>,
-    /// Holds the trail, so it is dropped after it.
-    _scratch: Scratch,
-    file: PathBuf,
-    /// The time of the last entry that was read, or else of the state.
-    known_until: Millis,
-    /// Why changes may be missing.
-    unknown: Vec<String>,
+/// A line of the file. `docs/backups.md` describes it.
+#[derive(Serialize)]
+struct Line<'f> {
+    change: Change,
+    outcome: Outcome,
+    realm: &'f str,
+    account: &'f str,
+    #[serde(flatten)]
+    part: Option<ShownPart<'f>>,
+    #[serde(flatten)]
+    last: Shown<'f>,
+    /// Others who have changed the same part.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    also_by: Vec<Shown<'f>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    merged_into: Option<&'f str>,
+    /// For a shell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeat: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ShownPart<'f> {
+    Restriction {
+        code: &'f str,
+        until: Option<String>,
+        case: &'f str,
+    },
+    Credential {
+        credential: String,
+        kind: &'static str,
+    },
+}
+
+/// An [`Author`], as far as it is known.
+#[derive(Default, Serialize)]
+struct Shown<'f> {
+    time: Option<String>,
+    caller: Option<&'f str>,
+    actor: Option<&'f str>,
+}
+
+fn shown(author: &Author) -> Shown<'_> {
+    Shown {
+        time: Some(time_text(author.time)),
+        caller: author.caller.as_deref(),
+        actor: Some(&author.actor),
+    }
+}
+
+fn shown_part(part: &Part) -> ShownPart<'_> {
+    match part {
+        Part::Restriction(one) => ShownPart::Restriction {
+            code: &one.code,
+            until: one.expire_time.map(time_text),
+            case: &one.case_reference,
+        },
+        Part::Credential(id, kind) => ShownPart::Credential {
+            credential: id.to_string(),
+            kind: match kind {
+                CredentialKind::PasswordHash => "password_hash",
+                CredentialKind::Passkey => "passkey",
+                CredentialKind::Totp => "totp",
+                CredentialKind::RecoveryCodes => "recovery_codes",
+            },
+        },
+    }
 }
 
 impl LeftOut {
-    /// Reads the log after a state that has no repeated erasures yet.
-    pub(crate) async fn read(
-        archives: &Archives,
-        (view, state, position): (Arc<dyn View>, &State, LogPosition),
-        config: &Config,
-    ) -> Result<Self, Failure> {
-        let directory = &config.node.data_dir;
-        let scratch = Scratch::new(directory).map_err(|error| unwritable(directory, &error))?;
-        let mut log = Log::find(archives, state.clone(), position).await?;
-        let mut trail = None;
-        if log.has_entries() {
-            note!("reading the archived log for later restrictions and changes of credentials");
-            let engine = open_engine(&scratch.data()).await?;
-            let trail = trail.insert(Trail::new(engine, view, config.root_keys()).await?);
-            Box::pin(log.read_into(trail)).await?;
+    pub(super) fn new(directory: &Path) -> Self {
+        LeftOut {
+            path: directory.join(FILE),
+            file: None,
         }
-        Ok(LeftOut {
-            trail,
-            _scratch: scratch,
-            file: directory.join(FILE),
-            known_until: log.time(),
-            unknown: log.unknown(),
+    }
+
+    pub(super) fn add(&mut self, finding: &Finding) -> Result<(), BackupError> {
+        let mut also_by: Vec<_> = finding.authors.iter().map(shown).collect();
+        let mut last = also_by.pop().unwrap_or_default();
+        last.time = last.time.or(finding.use_time.map(time_text));
+        self.write(&Line {
+            change: finding.change,
+            outcome: finding.outcome,
+            realm: finding.realm.value.id.as_str(),
+            account: finding.account.as_str(),
+            part: finding.part.as_ref().map(shown_part),
+            last,
+            also_by,
+            merged_into: finding.merged_into.as_ref().map(|id| id.as_str()),
+            repeat: (finding.outcome == Outcome::LeftOut)
+                .then(|| repeat(finding))
+                .flatten(),
         })
     }
 
-    /// Writes the file for the state in `view`. Returns the report, as JSON and as lines.
-    pub(crate) fn name(mut self, view: Arc<dyn View>) -> Result<(Value, String), Failure> {
-        let failed = |error: std::io::Error| unwritable(&self.file, &error);
-        let mut file = BufWriter::new(File::create(&self.file).map_err(failed)?);
-        let mut counts: BTreeMap<Change, u64> = BTreeMap::new();
-        if let Some(trail) = &self.trail {
-            let sealed = findings::find(trail, view, |finding| {
-                *counts.entry(finding.change).or_default() += 1;
-                write_line(&mut file, &finding).map_err(failed)
-            })?;
-            self.unknown.extend((sealed > 0).then(|| {
-                let accounts = counted(sealed, "account", "accounts");
-                format!(
-                    "the credentials of {accounts} cannot be compared: {}",
-                    trail.why_sealed()
-                )
-            }));
-        }
-        let known_until = time_text(self.known_until);
-        let end = format!("nothing is known of changes after {known_until}");
-        for why in self.unknown.iter().chain([&end]) {
-            write_line(&mut file, &json!({ "change": "unknown", "why": why })).map_err(failed)?;
-        }
-        file.flush()
-            .and_then(|()| file.get_ref().sync_all())
-            .map_err(failed)?;
-
-        for why in &self.unknown {
-            note!(
-                "warning: the restore may lift restrictions and revive credentials that it cannot name: {why}"
-            );
-        }
-        let (count, shown) = (counts.values().sum::<u64>(), self.file.display());
-        let changes = counted(
-            count,
-            "later restriction or change of credentials",
-            "later restrictions and changes of credentials",
+    /// Adds what is not known, and makes the file durable.
+    pub(super) fn finish(&mut self, changes: &Changes) -> Result<(), BackupError> {
+        let end = format!(
+            "nothing is known of changes after {}",
+            time_text(changes.known_until)
         );
-        if count > 0 {
-            note!(
-                "warning: the new cluster lacks {changes}; repeat what {shown} names before clients connect"
-            );
+        for why in changes.unknown.iter().chain([&end]) {
+            self.write(&json!({ "change": "unknown", "why": why }))?;
         }
-        let text = match (count, self.unknown.is_empty()) {
-            (0, true) => format!("no restriction or change of credentials is left out; {end}"),
-            (0, false) => "it is not known which restrictions and changes of credentials are left out".into(),
-            (_, true) => format!("left out: {changes}, see {shown}; {end}"),
-            (_, false) => format!("left out: {changes}, see {shown}, and perhaps more"),
-        };
-        let document = json!({
-            "file": self.file,
-            "changes": counts,
-            "known_until": known_until,
-            "unknown": self.unknown,
-        });
-        Ok((document, text))
+        self.with_file(|file| file.flush().and_then(|()| file.get_ref().sync_all()))
+    }
+
+    fn write(&mut self, line: &impl Serialize) -> Result<(), BackupError> {
+        self.with_file(|file| {
+            serde_json::to_writer(&mut *file, line)?;
+            writeln!(file)
+        })
+    }
+
+    fn with_file(
+        &mut self,
+        work: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+    ) -> Result<(), BackupError> {
+        let file = self
+            .file
+            .take()
+            .map_or_else(|| File::create(&self.path).map(BufWriter::new), Ok);
+        let done = file.and_then(|file| work(self.file.insert(file)));
+        done.map_err(|error| BackupError::Local(format!("{}: {error}", self.path.display())))
     }
 }
 
-fn write_line(file: &mut impl Write, line: &impl Serialize) -> std::io::Result<()> {
-    serde_json::to_writer(&mut *file, line)?;
-    writeln!(file)
+/// The commands that make the account as safe as it was. An account that waits for its purge may
+/// come back. It takes only restrictions, and only with its etag.
+fn repeat(finding: &Finding) -> Option<String> {
+    let repair = finding.repair(Millis(0))?;
+    let name = quoted(&format!(
+        "realms/{}/accounts/{}",
+        finding.realm.value.id, finding.account
+    ));
+    let etag = match finding.awaits_purge {
+        true => format!(r#" --etag "$(holdfast account get {name} --output json | jq -r .account.etag)""#),
+        false => String::new(),
+    };
+    let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", quoted(code));
+    if finding.awaits_purge && !repair.revoked.is_empty() {
+        return Some(restrict(OUTDATED));
+    }
+    let with_terms = |one: &Restriction| {
+        let until = one
+            .expire_time
+            .map(|time| format!(" --until {}", time_text(time)));
+        let case =
+            (!one.case_reference.is_empty()).then(|| format!(" --case={}", quoted(&one.case_reference)));
+        until
+            .into_iter()
+            .chain(case)
+            .fold(restrict(&one.code), |command, more| command + &more)
+    };
+    let revocations = repair
+        .revoked
+        .iter()
+        .map(|id| format!("holdfast credential revoke {name} {id}"));
+    Some(Vec::from_iter(repair.restrictions.iter().map(with_terms).chain(revocations)).join(" && "))
 }
 
-fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
-    with_advice(Failure::io(path.display(), error))
+/// One word for a shell. Callers choose IDs and cases, so those can have any sign.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }

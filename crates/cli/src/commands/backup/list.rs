@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use clap::Args;
-use holdfast_backup::{Backup, Continuation, LogArchive, LogFile, Manifest, Place, time_text};
+use holdfast_backup::{
+    Backup, Continuation, Generations, Keys, LogArchive, LogFile, Manifest, Place, Role, Summary, time_text,
+};
 use serde_json::{Value, json};
 
 use super::{failed, patience};
@@ -17,6 +19,8 @@ use crate::terminal::progress::thousands;
 /// With the archived log, each backup can be continued to any moment up to the one shown. KEY is
 /// the fingerprint of the key that the backup is encrypted with. ROOT KEY is what its secrets
 /// need. A later moment may need a later one, and `holdfast backup verify` names that.
+///
+/// After a restore, a second table shows which cluster has replaced which, and which is a copy.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
@@ -93,14 +97,18 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let place = place.with_patience(patience().brief());
     let backups = place.list().await.map_err(failed)?;
     let entries = with_logs(&place, backups).await?;
+    let generations = Generations::read(vec![place.clone()], Keys::default(), None)
+        .await
+        .map_err(failed)?;
+    let clusters = generations.summaries(&place).await.map_err(failed)?;
     if global.output == Format::Json {
         let documents: Vec<Value> = entries.iter().map(Entry::document).collect();
-        let document =
-            json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents });
+        let document = json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents, "clusters": Vec::from_iter(clusters.iter().map(cluster_document)) });
         return output::line(&document.to_string());
     }
     if entries.is_empty() {
-        return output::line(&format!("{} has no backups", place.shown()));
+        output::line(&format!("{} has no backups", place.shown()))?;
+        return print_clusters(&clusters);
     }
     output::line(&table(
         &[
@@ -116,6 +124,7 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
         ],
         entries.iter().map(Entry::row).collect(),
     ))?;
+    print_clusters(&clusters)?;
     for problem in entries.iter().filter_map(|entry| entry.backup.problem.as_ref()) {
         note!("{problem}");
     }
@@ -139,6 +148,68 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+fn role_name(role: &Role) -> &'static str {
+    match role {
+        Role::Current => "current",
+        Role::Claimed(_) => "being replaced",
+        Role::Replaced(_) => "replaced",
+        Role::Copy => "copy",
+        Role::Unknown => "not said",
+    }
+}
+
+/// The replacement of a cluster, and its place.
+fn successor(role: &Role) -> (Option<&str>, Option<&str>) {
+    match role {
+        Role::Claimed(id) => (Some(id), None),
+        Role::Replaced(new) => (Some(&new.cluster_id), new.place.as_deref()),
+        _ => (None, None),
+    }
+}
+
+fn cluster_document(one: &Summary) -> Value {
+    let (replaced_by, its_place) = successor(&one.role);
+    json!({
+        "cluster_id": one.cluster_id,
+        "generation": one.generation,
+        "role": role_name(&one.role).replace(' ', "_"),
+        "replaced_by": replaced_by,
+        "replacement_place": its_place,
+        "restored_from": one.from,
+        "restored_state_time": one.from_time.map(time_text),
+        "last_seen": one.last_seen.map(time_text),
+    })
+}
+
+/// A single first cluster needs no table.
+fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
+    if clusters.len() < 2
+        && clusters
+            .iter()
+            .all(|one| one.role == Role::Current && one.from.is_none())
+    {
+        return Ok(());
+    }
+    let row = |one: &Summary| {
+        let (new, place) = successor(&one.role);
+        let parts =
+            [(" by ", new), (" in ", place)].map(|(word, part)| part.map(|part| format!("{word}{part}")));
+        let moment = one.from_time.map(|time| format!(" as of {}", time_text(time)));
+        vec![
+            one.cluster_id.clone(),
+            one.generation.to_string(),
+            one.last_seen.map(time_text).unwrap_or_default(),
+            one.from.iter().cloned().chain(moment).collect(),
+            parts
+                .into_iter()
+                .flatten()
+                .fold(role_name(&one.role).to_owned(), |text, part| text + &part),
+        ]
+    };
+    let head = ["CLUSTER", "GENERATION", "LAST SEEN", "RESTORED FROM", "ROLE"];
+    output::line(&format!("\n{}", table(&head, clusters.iter().map(row).collect())))
 }
 
 /// Finds the archived log after each backup.

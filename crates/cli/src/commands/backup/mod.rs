@@ -2,12 +2,15 @@
 
 mod copy_progress;
 mod create;
-mod erasures;
+mod delete;
 mod ledgers;
 mod left_out;
+mod lift_fence;
 mod list;
 mod moment;
+mod report;
 mod restore;
+mod restoring;
 mod scratch;
 mod secrets;
 mod source;
@@ -17,19 +20,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use holdfast_backup::{BackupError, Key, Keys, LogArchive, Manifest, Patience, Place, Step, Trouble};
-use holdfast_consensus::{Moment, NewCluster, ReplayError, Replayed, RestoreError};
+use holdfast_backup::{BackupError, Key, Keys, Manifest, Obstacle, Patience, Place, Trouble, Wanted};
+use holdfast_consensus::{NewCluster, ReplayError, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
-use holdfast_storage::engine::{Engine, says_disk_full};
+use holdfast_storage::engine::{Engine, EngineError, says_disk_full};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-pub(super) use self::erasures::Erasures;
-pub(super) use self::left_out::LeftOut;
 use self::moment::Until;
-pub(super) use self::restore::or_configured;
+pub(super) use self::report::Told;
+pub(super) use self::restoring::{Desk, Restoring};
 pub(super) use self::secrets::RootKeyTrial;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
@@ -44,6 +46,8 @@ pub(crate) enum Backup {
     List(list::List),
     Verify(verify::Verify),
     Restore(restore::Restore),
+    LiftFence(lift_fence::LiftFence),
+    Delete(delete::Delete),
 }
 
 /// Runs the command.
@@ -52,7 +56,9 @@ pub(crate) async fn run(command: &Backup, global: &Global) -> Result<(), Failure
         Backup::Create(create) => create::run(create, global).await,
         Backup::List(list) => list::run(list, global).await,
         Backup::Verify(verify) => verify::run(verify, global).await,
-        Backup::Restore(restore) => restore::run(restore, global).await,
+        Backup::Restore(restore) => Box::pin(restore::run(restore, global)).await,
+        Backup::LiftFence(lift) => Box::pin(lift_fence::run(lift, global)).await,
+        Backup::Delete(delete) => Box::pin(delete::run(delete, global)).await,
     }
 }
 
@@ -66,8 +72,8 @@ struct Selected {
     /// moment.
     #[arg(value_name = "NAME", value_parser = not_empty)]
     name: Option<String>,
-    /// Choose among the backups of this cluster. Required if the place has backups of several
-    /// clusters.
+    /// Choose among the backups of this cluster. Default: the one that was the newest generation at
+    /// the wanted moment.
     #[arg(long, value_name = "ID", conflicts_with = "name")]
     cluster: Option<Uuid>,
     #[command(flatten)]
@@ -81,101 +87,53 @@ struct Selected {
     allow_unencrypted: bool,
 }
 
-/// A backup, and the moment up to which the archived log continues it.
-struct Found {
-    place: Place,
-    manifest: Manifest,
-    /// `None`: only the backup is wanted.
-    until: Option<Moment>,
-}
-
 impl Selected {
-    /// Reads the key files.
     fn keys(&self) -> Result<Keys, Failure> {
-        let keys = self.key_file.iter().map(|path| read_key(path));
-        Ok(Keys {
-            keys: keys.collect::<Result<_, _>>()?,
-            allow_unencrypted: self.allow_unencrypted,
-        })
+        read_keys(&self.key_file, self.allow_unencrypted)
     }
 
-    /// The backup to begin with, and the moment to reach.
-    async fn choose(
-        &self,
-        place: &Place,
-        moment: Option<Moment>,
-        cluster: Option<String>,
-    ) -> Result<(Manifest, Option<Moment>), Failure> {
-        if let Some(name) = &self.name {
-            return Ok((place.manifest(name).await.map_err(failed)?, moment));
+    fn wanted(&self) -> Wanted {
+        Wanted {
+            name: self.name.clone(),
+            cluster_id: self.cluster.map(|cluster| cluster.to_string()),
+            moment: self.until.moment(),
         }
-        let until = moment.unwrap_or(Moment::Newest);
-        let cluster = cluster.or(self.cluster.map(|cluster| cluster.to_string()));
-        let newest = place.newest(until, cluster.as_deref()).await;
-        Ok((newest.map_err(failed)?, Some(until)))
-    }
-
-    /// Finds the backup.
-    async fn find(&self) -> Result<Found, Failure> {
-        let place = Place::open(&self.place).map_err(failed)?;
-        let place = place.with_patience(patience());
-        let (mut moment, mut cluster) = (self.until.moment(), None);
-        // If the cluster's clock was once set back, its log and its backups do not show true times.
-        if let Some(Moment::Time(time)) = moment {
-            let (any, _) = match self.choose(&place, moment, None).await {
-                Ok(found) => found,
-                Err(failure) => self.choose(&place, None, None).await.map_err(|_| failure)?,
-            };
-            let archive = LogArchive::new(&place, &any.cluster_id);
-            moment = Some(archive.moment_at(time, &self.keys()?).await.map_err(failed)?);
-            cluster = Some(any.cluster_id);
-        }
-        let (manifest, until) = self.choose(&place, moment, cluster).await?;
-        if until.is_some_and(|until| !manifest.is_until(until)) {
-            let name = &manifest.name;
-            let why = format!("the backup {name} is of a later moment, so it cannot be the beginning");
-            return Err(Failure::usage(why).hint("leave out the name, and a suitable backup is chosen"));
-        }
-        Ok(Found {
-            place,
-            manifest,
-            until,
-        })
     }
 }
 
-impl Found {
-    /// Restores the state into an engine that is empty, or has an interrupted restore.
-    async fn restore(
-        &self,
-        keys: &Keys,
-        engine: Arc<dyn Engine>,
-        progress: impl FnMut(Step),
-    ) -> Result<Replayed, Failure> {
-        let Found {
-            place,
-            manifest,
-            until,
-        } = self;
-        let restored = holdfast_backup::restore(place, manifest, *until, keys, engine, progress).await;
-        let restored = restored.map_err(failed)?;
-        if !restored.is_proven {
-            note!(
-                "warning: the archived log has no digest of the cluster's state at or after that moment, so only the \
-                 entries themselves were checked"
-            );
-        }
-        Ok(restored)
+/// Opens a place that the command line names.
+pub(super) fn open_place(name: &str) -> Result<Place, Failure> {
+    Ok(Place::open(name).map_err(failed)?.with_patience(patience()))
+}
+
+/// The keys in these files.
+pub(super) fn read_keys(files: &[PathBuf], allow_unencrypted: bool) -> Result<Keys, Failure> {
+    Ok(Keys {
+        keys: files
+            .iter()
+            .map(|path| read_key(path))
+            .collect::<Result<_, _>>()?,
+        allow_unencrypted,
+    })
+}
+
+/// Warns if no digest has proven a restored state.
+fn warn_unless(is_proven: bool) {
+    if !is_proven {
+        note!(
+            "warning: the archived log has no digest of the cluster's state at or after that moment, so only the \
+             entries themselves were checked"
+        );
     }
 }
 
 /// The key in a file.
-pub(super) fn read_key(path: &Path) -> Result<Key, Failure> {
+fn read_key(path: &Path) -> Result<Key, Failure> {
     Key::parse(&text::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
 /// Tells the user why the command waits.
-pub(super) fn patience() -> Patience {
+fn patience() -> Patience {
     Patience::default().reporting(|error| note!("{error}; trying again"))
 }
 
@@ -184,8 +142,15 @@ pub(super) fn failed(error: BackupError) -> Failure {
     let exit = match &error {
         BackupError::Invalid(_)
         | BackupError::Key(_)
+        | BackupError::OfOriginal { .. }
         | BackupError::Unencrypted(_)
         | BackupError::NewerFormat { .. } => Exit::Usage,
+        BackupError::Doubt(doubt) => return ledgers::refusal(doubt),
+        BackupError::Refused(refusal) => match refusal.obstacle {
+            Obstacle::Input => Exit::Usage,
+            Obstacle::State => Exit::Conflict,
+            Obstacle::Outage => Exit::Unavailable,
+        },
         BackupError::NotFound { .. } => Exit::NotFound,
         BackupError::Exists { .. }
         | BackupError::Unfinished { .. }
@@ -208,12 +173,14 @@ pub(super) fn failed(error: BackupError) -> Failure {
         },
         BackupError::Damaged { .. }
         | BackupError::DamagedLog { .. }
+        | BackupError::Local(_)
         | BackupError::Chunk(_)
         | BackupError::Restore(_)
         | BackupError::Replay(_) => Exit::Internal,
     };
     let failure = with_advice(Failure::new(exit, error.to_string()));
     match error {
+        BackupError::Refused(refusal) if !refusal.advice.is_empty() => failure.hint(refusal.advice),
         BackupError::Key(_) => failure.hint(
             "--key-file takes the key with which the backup was made; if the key was changed since, repeat it for \
              each key",
@@ -234,6 +201,10 @@ pub(super) fn failed(error: BackupError) -> Failure {
     }
 }
 
+fn unreadable(error: EngineError) -> Failure {
+    failed(error.into())
+}
+
 /// Adds what to do about a full disk.
 pub(super) fn with_advice(failure: Failure) -> Failure {
     if says_disk_full(&failure.message) {
@@ -250,11 +221,7 @@ pub(super) async fn open_engine(directory: &Path) -> Result<Arc<dyn Engine>, Fai
 
 /// The same with this much memory.
 async fn open_engine_with(directory: &Path, memory_budget_bytes: u64) -> Result<Arc<dyn Engine>, Failure> {
-    let options = OpenOptions {
-        memory_budget_bytes,
-        ballast_bytes: 0,
-        ..OpenOptions::new(directory)
-    };
+    let options = engine_options(directory, memory_budget_bytes);
     let opened = tokio::task::spawn_blocking(move || RocksEngine::open(options)).await;
     let opened = opened.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
     let engine = opened.map_err(|error| {
@@ -264,13 +231,21 @@ async fn open_engine_with(directory: &Path, memory_budget_bytes: u64) -> Result<
     Ok(Arc::new(engine))
 }
 
+fn engine_options(directory: &Path, memory_budget_bytes: u64) -> OpenOptions {
+    OpenOptions {
+        memory_budget_bytes,
+        ballast_bytes: 0,
+        ..OpenOptions::new(directory)
+    }
+}
+
 /// A backup as a JSON document.
 fn document(place: &Place, manifest: &Manifest) -> Value {
     json!({ "place": place.shown(), "bytes": manifest.bytes(), "backup": manifest })
 }
 
 /// The new cluster, according to the configuration of its first node.
-pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
+fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
     let cluster_id = config.cluster_id();
     if cluster_id.to_string() == old_cluster_id {
         return Err(Failure::usage(format!(
@@ -292,7 +267,7 @@ pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCl
 
 /// Refuses the id of a cluster that has run, as far as the configured place knows. A restore that
 /// is repeated after the loss of a disk would otherwise split that cluster.
-pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
+async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
     let Some(place) = config.ledger_place() else {
         return Ok(());
     };

@@ -5,7 +5,8 @@ use holdfast_consensus::Moment;
 use holdfast_formats::json;
 use holdfast_types::Millis;
 use jiff::ZonedDateTime;
-use jiff::civil::Time;
+
+use crate::terminal::args::time_of_day;
 
 /// The wanted moment.
 #[derive(Debug, Args)]
@@ -34,26 +35,15 @@ fn past(text: &str) -> Result<Millis, String> {
 /// Reads a time, or a time of day before `now`.
 fn past_before(text: &str, now: &ZonedDateTime) -> Result<Millis, String> {
     let text = text.trim();
-    let is_part_of_time = |byte: u8| byte.is_ascii_digit() || b":.,".contains(&byte);
-    // With an offset, jiff would read a time of day, too, but ignore the offset.
-    let is_time_of_day = text.contains(':') && text.bytes().all(is_part_of_time);
-    let time_ms = if is_time_of_day {
-        let wrong = |_| format!("`{text}` is not a time of day such as 14:32:10");
-        let time: Time = text.parse().map_err(wrong)?;
-        let today = now.with().time(time).build().map_err(wrong)?;
-        let last = if today > *now {
-            today.yesterday().map_err(wrong)?
-        } else {
-            today
-        };
-        last.timestamp().as_millisecond()
-    } else if text.ends_with('s') {
+    let time = match time_of_day(text, now) {
+        Some(time) => time?,
         // `json::time` would read `90s` as a time in 1970.
-        return Err(format!("`{text}` is not a time such as 2026-01-31T14:32:10Z"));
-    } else {
-        let time = json::time(text)?;
-        time.seconds * 1_000 + i64::from(time.nanos / 1_000_000)
+        None if text.ends_with('s') => {
+            return Err(format!("`{text}` is not a time such as 2026-01-31T14:32:10Z"));
+        }
+        None => json::time(text)?,
     };
+    let time_ms = time.seconds * 1_000 + i64::from(time.nanos / 1_000_000);
     let time_ms = u64::try_from(time_ms);
     time_ms
         .map(Millis)

@@ -4,17 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use holdfast_backup::{Doubt, Keys, Later, Ledger, digest_text, losses, time_text};
+use holdfast_backup::{Doubt, Generations, Kin, Later, Ledger, digest_text, losses, restore, time_text};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::erasures::unreadable;
 use super::ledgers::{Ledgers, advice, refusal};
 use super::scratch::Scratch;
 use super::secrets::{self, RootKeyTrial};
-use super::{Found, Selected, document, failed, open_engine};
+use super::{Selected, document, failed, open_engine, open_place, unreadable, warn_unless};
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
@@ -26,8 +25,9 @@ use crate::terminal::signals::{Signals, hangup};
 ///
 /// Every row is read back from there and compared with what the node stored when the backup was
 /// made. Then the archived log is applied, and digests of the cluster's state prove the result.
-/// The ledger of later erasures must have no gap. The command names the root key that the secrets
-/// need, and tries it if you give one.
+/// The ledger of later erasures must have no gap. Without a name and a moment, no later cluster may
+/// have overtaken the state. The command names the root key that the secrets need, and tries it if
+/// you give one.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
     #[command(flatten)]
@@ -65,7 +65,7 @@ pub(super) async fn run(verify: &Verify, global: &Global) -> Result<(), Failure>
         biased;
         _ = signals.next() => Err(Failure::interrupted()),
         Some(()) = async { hangup.as_mut()?.recv().await } => Err(Failure::interrupted()),
-        result = check(verify, global) => result,
+        result = Box::pin(check(verify, global)) => result,
     }
 }
 
@@ -73,20 +73,35 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
     data_dir::keep_new_files_private();
     let keys = verify.selected.keys()?;
     let root = verify.trial.root_keys()?;
-    let found = verify.selected.find().await?;
-    let (place, manifest) = (&found.place, &found.manifest);
+    let named = open_place(&verify.selected.place)?;
+    let places = [vec![named.clone()], verify.ledgers.places()?].concat();
+    let mut generations = Generations::read(places, keys.clone(), None)
+        .await
+        .map_err(failed)?;
+    let chosen = Box::pin(generations.choose(&named, &verify.selected.wanted()))
+        .await
+        .map_err(failed)?;
+    let (place, manifest) = (&chosen.place, &chosen.manifest);
+    let kin = generations
+        .kin(&manifest.cluster_id, &verify.ledgers.relatives()?)
+        .await
+        .map_err(failed)?;
+    kin.require_newest(&chosen).await.map_err(failed)?;
     let temporary =
         Scratch::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);
     let mut progress = CopyProgress::new(manifest.bytes(), visible);
     let engine = open_engine(&temporary.data()).await?;
     let copied = |step| progress.restored(step);
-    let restored = found.restore(&keys, engine, copied).await?;
+    let restored = restore(place, manifest, chosen.until, &keys, engine, copied)
+        .await
+        .map_err(failed)?;
+    warn_unless(restored.is_proven);
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());
     let state_digest = digest_text(state.digest);
-    let later = check_ledgers(verify, &found, &restored.restored.view(), &keys).await?;
+    let later = check_ledgers(verify, &kin, &restored.restored.view()).await?;
     let (root_key, root_key_line) = secrets::verify(&*restored.restored.view(), root.as_ref()).await?;
     // This closes the files before their directory is deleted.
     drop(restored);
@@ -122,17 +137,8 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
 }
 
 /// Reads the ledgers as a restore would.
-async fn check_ledgers(
-    verify: &Verify,
-    found: &Found,
-    view: &Arc<dyn View>,
-    keys: &Keys,
-) -> Result<Later, Failure> {
-    let (places, cluster_id) = (
-        verify.ledgers.places(vec![found.place.clone()])?,
-        &found.manifest.cluster_id,
-    );
-    let later = verify.ledgers.read(&places, cluster_id, &**view, keys).await?;
+async fn check_ledgers(verify: &Verify, kin: &Kin, view: &Arc<dyn View>) -> Result<Later, Failure> {
+    let later = Box::pin(kin.later(&**view)).await.map_err(failed)?;
     match later.doubt(verify.accept_missing_erasures) {
         // The backup is good whatever the operator decides, but the list depends on it.
         Some(doubt @ Doubt::Undecided(_)) if verify.list_erased.is_none() => {
@@ -146,9 +152,9 @@ async fn check_ledgers(
     }
     // A gap before this state does not harm it, but the restore of an earlier one.
     let (stages, mut missing) = (ledger::stages(&**view).map_err(unreadable)?.value, Vec::new());
-    for place in &places {
+    for place in &kin.places {
         missing.push(
-            Ledger::new(place, cluster_id)
+            Ledger::new(place, &kin.lineage.cluster_id)
                 .first_missing(&stages)
                 .await
                 .map_err(failed)?,

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_backup::{BackupError, Keys, Place};
+use holdfast_backup::BackupError;
 use holdfast_client::CallOptions;
 use holdfast_node::SystemClock;
 use holdfast_types::{Clock, Millis};
 use holdfast_undo::{Backups, Cluster, Error};
 
-use crate::commands::backup::{RootKeyTrial, failed, patience, read_key};
+use crate::commands::backup::{RootKeyTrial, failed, open_place, read_keys};
 use crate::terminal::args::{Global, since};
 use crate::terminal::exit::{Exit, Failure};
 
@@ -51,17 +51,8 @@ impl Sources {
             root_key_of: self.root_key_of.clone(),
         };
         Ok(Backups {
-            place: Place::open(&self.place)
-                .map_err(failed)?
-                .with_patience(patience()),
-            keys: Keys {
-                keys: self
-                    .key_file
-                    .iter()
-                    .map(|path| read_key(path))
-                    .collect::<Result<_, _>>()?,
-                allow_unencrypted: self.allow_unencrypted,
-            },
+            place: open_place(&self.place)?,
+            keys: read_keys(&self.key_file, self.allow_unencrypted)?,
             root: root.root_keys()?,
             wait: global.timeout.unwrap_or(Duration::from_secs(600)),
         })

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use clap::Args;
 use holdfast_types::counted;
-use holdfast_undo::{Change, Edit, Error, Outcome, Writer};
+use holdfast_undo::{Change, Edit, Error, Field, Outcome, Writer};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
@@ -140,12 +140,25 @@ pub(crate) fn described(change: &Change) -> (Value, String) {
     let [from, to] = [&change.from, &change.to].map(|value| field.shown(value.as_ref()));
     let text = match from.is_null() && to.is_null() {
         true => field.to_string(),
-        false => format!("{field}: {from} → {to}"),
+        false => {
+            let [short_from, short_to] = [&from, &to].map(addresses);
+            // The addresses are the same if only their details have changed.
+            match matches!(field, Field::Identifiers(_)) && short_from != short_to {
+                true => format!("{field}: {short_from} → {short_to}"),
+                false => format!("{field}: {from} → {to}"),
+            }
+        }
     };
     (
         json!({ "field": field.to_string(), "from": from, "to": to }),
         text,
     )
+}
+
+/// A list of identifiers without their details.
+fn addresses(identifiers: &Value) -> Value {
+    let all = identifiers.as_array().into_iter().flatten();
+    all.map(|one| one["value"].clone()).collect()
 }
 
 /// This conflict may concern any account. No account has the id `*`.

@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_formats::json;
+use jiff::ZonedDateTime;
+use jiff::civil::Time;
 use prost_types::Timestamp;
 
 use crate::terminal::exit::Failure;
@@ -41,8 +43,31 @@ pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a time, or an age such as `2h`.
+/// The last moment before `now` with this time of day. `None`: the text is not meant as one.
+pub(crate) fn time_of_day(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
+    let is_part_of_time = |byte: u8| byte.is_ascii_digit() || b":.,".contains(&byte);
+    // With an offset, jiff would read a time of day, too, but ignore the offset.
+    if !text.contains(':') || !text.bytes().all(is_part_of_time) {
+        return None;
+    }
+    let last = text
+        .parse::<Time>()
+        .and_then(|time| match now.with().time(time).build()? {
+            today if today > *now => today.yesterday(),
+            today => Ok(today),
+        });
+    let last = last.map_err(|_| format!("`{text}` is not a time of day such as 14:32:10"));
+    Some(last.map(|last| Timestamp {
+        seconds: last.timestamp().as_second(),
+        nanos: last.timestamp().subsec_nanosecond(),
+    }))
+}
+
+/// Parses a time, a time of day, or an age such as `2h`.
 pub(crate) fn since(text: &str) -> Result<Timestamp, String> {
+    if let Some(time) = time_of_day(text, &ZonedDateTime::now()) {
+        return time;
+    }
     if text.contains([':', '-']) {
         return json::time(text);
     }

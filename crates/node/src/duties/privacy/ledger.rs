@@ -19,8 +19,6 @@ use crate::duties::backups::read_key;
 use crate::shard::realms;
 use crate::write::proposal;
 
-/// The pause between two copies in a cluster without scheduled backups, seconds.
-const INTERVAL_S: u64 = 60;
 /// The longest pause after a copy that has failed.
 const RETRY: Duration = Duration::from_secs(10);
 /// The backups are examined once in this many intervals, and whenever more has become clean or
@@ -31,14 +29,9 @@ const INTERVALS_PER_LOOK: u32 = 20;
 pub(crate) async fn keep(privacy: Arc<Privacy>) {
     let config = &privacy.shard.node.config;
     let Some(name) = config.ledger_place() else { return };
-    let interval = Duration::from_secs(
-        config
-            .backup
-            .as_ref()
-            .map_or(INTERVAL_S, |backup| backup.log_interval_seconds),
-    );
-    let (mut place, mut keeper, mut pause) = (None, Keeper::default(), interval);
-    let mut predecessors = Predecessors::default();
+    let interval = config.ledger_interval();
+    let (mut place, mut keeper, mut pause) = (None, Keeper::every(interval), interval);
+    let (mut predecessors, mut replaced_by) = (Predecessors::default(), String::new());
     // When the ledger was copied last, and the number that was asked for then.
     let mut copied: Option<(Instant, u64)> = None;
     // The same for the backups and the number that was clean.
@@ -54,12 +47,14 @@ pub(crate) async fn keep(privacy: Arc<Privacy>) {
             Ok(Some(_))
         );
         if proposal::leading(&privacy.shard).is_err() || !privacy.has_level() || !is_founded {
-            (copied, examined, keeper) = (None, None, Keeper::default());
+            (copied, examined, keeper) = (None, None, Keeper::every(interval));
             continue;
         }
-        if !is_due(copied, stages.asked, pause) {
+        // The restore that has set a fence waits for the next copy.
+        if !is_due(copied, stages.asked, pause) && stages.replaced_by == replaced_by {
             continue;
         }
+        stages.replaced_by.clone_into(&mut replaced_by);
         copied = Some((Instant::now(), stages.asked));
         let opened = place
             .take()
@@ -103,9 +98,11 @@ fn report(privacy: &Privacy, error: Option<&BackupError>) {
     let is_behind = |view: &dyn View| Ok(ledger::last(view)? > ledger::stages(view)?.value.recorded);
     let why = match error {
         None => None,
-        Some(error @ (BackupError::Erasures(_) | BackupError::OtherFounding { .. })) => {
-            Some(error.to_string())
-        }
+        Some(
+            error @ (BackupError::Erasures(_)
+            | BackupError::OtherFounding { .. }
+            | BackupError::OfOriginal { .. }),
+        ) => Some(error.to_string()),
         Some(error) if privacy.shard.look(is_behind).unwrap_or(true) => Some(format!(
             "the ledger of erasures cannot be written, so a restore would undo the newest ones: {error}"
         )),

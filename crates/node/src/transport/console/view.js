@@ -155,7 +155,7 @@ export function nodes(overview) {
 
 /** The stopped callers, then the busiest. Each node has counted while it led. @param {Message} overview @returns {Table} */
 export function callers(overview) {
-  const head = ["Caller", "Writes/s", "Refused/s", "Writes", "Since", "Last", "State"];
+  const head = ["Caller", "Writes/s", "Refused/s", "Writes", "Since", "Last accepted", "Actors", "State"];
   if (overview.callersHidden) {
     return { head, rows: [[wrapped("Hidden, because this page needs no certificate. Set tls.metrics, or use holdfast top.")]] };
   }
@@ -165,18 +165,21 @@ export function callers(overview) {
   const all = [...new Set([...stopped, ...counted.map((one) => one.caller)])].map((name) => {
     const own = counted.filter((one) => one.caller === name);
     const sum = (/** @type {string} */ field) => own.reduce((total, one) => total + Number(one[field] ?? 0), 0);
-    const times = own.flatMap((one) => [moment(one.firstTime), moment(one.lastTime)]).sort();
-    return { name, times, rate: sum("writesPerSecond"), refused: sum("refusalsPerSecond"), writes: sum("writes") };
+    const times = (/** @type {string} */ field) => own.flatMap((one) => (one[field] ? [moment(one[field])] : [])).sort();
+    const [first, last] = [times("firstTime")[0], times("lastSuccessTime").at(-1)];
+    const actors = [...new Set(own.flatMap((one) => one.actors ?? []))].join(", ");
+    return { name, first, last, actors, rate: sum("writesPerSecond"), refused: sum("refusalsPerSecond"), writes: sum("writes") };
   });
   all.sort((a, b) => Number(stopped.has(b.name)) - Number(stopped.has(a.name)) || b.rate - a.rate || b.writes - a.writes);
-  const rows = all.map(({ name, times, rate, refused, writes }) => [
+  const rows = all.map(({ name, first, last, actors, rate, refused, writes }) => [
     broken(name),
     number(perSecond(rate)),
     number(perSecond(refused)),
     count(writes),
-    cell(times[0]),
-    cell(times.at(-1)),
-    stopped.has(name) ? cell("stopped", "bad") : cell(""),
+    cell(first),
+    cell(last),
+    broken(actors),
+    stopped.has(name) ? cell(`stopped ${moment(overview.stopTimes?.[name])}`.trim(), "bad") : cell(""),
   ]);
   return { head, rows };
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::shard::fence;
 use bytes::{Bytes, BytesMut};
 use holdfast_accounts::{Request, Versioned};
 use holdfast_consensus::ProposeError;
@@ -47,6 +48,8 @@ pub(super) struct Entry<'c> {
     key_id: Option<u8>,
     /// The rules with those of the chain, so that no later entry has a write of a stopped caller.
     rules: Option<Arc<Versioned<AccessRules>>>,
+    /// The cluster that has replaced this one.
+    successor: Option<String>,
     /// Change events, in order.
     events: Vec<Bytes>,
     /// The changes, if they are to be checked.
@@ -96,6 +99,7 @@ impl<'c> Entry<'c> {
             .map_err(unreadable)?;
         let rules = access::read_again(&*on.view, applied.as_ref()).map_err(unreadable)?;
         Ok(Entry {
+            successor: writer.shard.successor_in(&*on.view)?,
             writer,
             on,
             key_id: keys.value.current(),
@@ -230,6 +234,10 @@ impl<'c> Entry<'c> {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
+        // Passes and seals go on. They have no request id, and erase no one.
+        if request.request_id.is_some() || !erasures.is_empty() {
+            fence::refuse(self.successor.as_deref())?;
+        }
         if let Some(rules) = &self.rules {
             evaluation::refuse_stopped(&rules.value, request)?;
         }

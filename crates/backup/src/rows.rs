@@ -7,12 +7,13 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row, View};
 use holdfast_types::Family;
 
+/// They answer for any family.
 #[derive(Clone, Default)]
-pub(crate) struct Rows(BTreeMap<Bytes, Bytes>);
+pub struct Rows(BTreeMap<Bytes, Bytes>);
 
 impl Rows {
     /// Copies the bytes, because a part of a file would keep all of it in memory.
-    pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
+    pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         match value {
             Some(value) => self
                 .0

@@ -4,23 +4,28 @@
 
 use std::ops::Range;
 
-use holdfast_backup::{BackupError, Reader};
 use holdfast_consensus::chunk_rows;
 use holdfast_storage::engine::Row;
 use holdfast_types::Family;
 
+use crate::{BackupError, Reader};
+
 /// A family, and the placement and slot with which its keys begin. In the meta family, these bytes
 /// are the shard.
-pub(crate) type Head = (Family, [u8; 4]);
+pub type Head = (Family, [u8; 4]);
 /// The head of the chunk that ends a backup.
 const END: Head = (Family::RaftMeta, [0; 4]);
 
-pub(crate) fn head(family: Family, key: &[u8]) -> Head {
+/// The head of a row.
+pub fn head(family: Family, key: &[u8]) -> Head {
     (family, key.first_chunk().copied().unwrap_or_default())
 }
 
 /// Gives `take` each row with one of these sorted heads. Returns the number of files read.
-pub(crate) async fn search(
+///
+/// # Errors
+/// If a file cannot be read.
+pub async fn search(
     reader: &Reader,
     files: usize,
     wanted: &[Head],

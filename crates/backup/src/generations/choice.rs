@@ -1,0 +1,228 @@
+//! Chooses the backup to begin with. Unless the operator names a cluster, that is the one which was
+//! the newest generation at the wanted moment.
+
+use std::collections::BTreeSet;
+
+use holdfast_consensus::Moment;
+
+use super::{Descent, Generations};
+use crate::{BackupError, LogArchive, Manifest, Obstacle, Place, time_text};
+
+/// What the operator has said about the state.
+#[derive(Debug, Clone, Default)]
+pub struct Wanted {
+    /// The backup. Without a moment, it is restored as it is.
+    pub name: Option<String>,
+    /// The cluster whose backups count.
+    pub cluster_id: Option<String>,
+    /// Default: the newest.
+    pub moment: Option<Moment>,
+}
+
+/// A backup, and the moment up to which the archived log continues it.
+#[derive(Debug, Clone)]
+pub struct Chosen {
+    /// Where it is. That may be another place than the one that was named.
+    pub place: Place,
+    /// The backup.
+    pub manifest: Manifest,
+    /// `None`: only the backup is wanted.
+    pub until: Option<Moment>,
+}
+
+/// The clusters that have a complete backup in a place.
+pub(super) async fn backed_up(place: &Place) -> Result<BTreeSet<String>, BackupError> {
+    let backups = place.list().await?.into_iter();
+    Ok(backups
+        .filter_map(|backup| Some(backup.manifest?.cluster_id))
+        .collect())
+}
+
+impl Generations {
+    /// Finds the backup, beginning in this place.
+    ///
+    /// # Errors
+    /// Also if there is none, or it is not clear which cluster is meant.
+    pub async fn choose(&mut self, place: &Place, wanted: &Wanted) -> Result<Chosen, BackupError> {
+        let newest = match (&wanted.name, &wanted.cluster_id) {
+            (None, None) if !self.members.is_empty() => self.newest_at(place, wanted.moment).await?,
+            _ => None,
+        };
+        let Some((cluster_id, gaps)) = newest else {
+            return self.choose_in(place, wanted).await;
+        };
+        let wanted = Wanted {
+            cluster_id: Some(cluster_id.clone()),
+            ..wanted.clone()
+        };
+        for place in [place].into_iter().chain(&self.places) {
+            let backups = place
+                .list()
+                .await?
+                .into_iter()
+                .filter_map(|backup| backup.manifest);
+            let mut own = backups.filter(|one| one.cluster_id == cluster_id);
+            if own.any(|one| one.is_until(wanted.moment.unwrap_or(Moment::Newest))) {
+                return self.choose_in(place, &wanted).await;
+            }
+        }
+        // A backup from a time that was set back shows the wrong one.
+        let home = self.home(&cluster_id).await?;
+        let chosen = self.choose_in(home.as_ref().unwrap_or(place), &wanted).await;
+        match (chosen, self.descent(&cluster_id).filter(|one| !one.is_copy)) {
+            (Err(BackupError::Invalid(why)), Some(descent)) => {
+                Err(too_young(descent, gaps.first().unwrap_or(&why)))
+            }
+            (Err(BackupError::Invalid(why)), None) => {
+                Err(BackupError::Invalid(gaps.first().cloned().unwrap_or(why)))
+            }
+            (chosen, _) => chosen,
+        }
+    }
+
+    /// The newest generation at a moment, and what could not be read on the way there. `None`: the
+    /// clusters of the place are not one line.
+    async fn newest_at(
+        &mut self,
+        place: &Place,
+        moment: Option<Moment>,
+    ) -> Result<Option<(String, Vec<String>)>, BackupError> {
+        let (mut heads, mut gaps) = (BTreeSet::new(), Vec::new());
+        for root in self.roots(place).await? {
+            let line = self.follow(&root).await?;
+            heads.insert(line.head().clone());
+            gaps.extend(line.gaps.last().cloned());
+        }
+        let (Some(mut newest), true) = (heads.pop_first(), heads.is_empty()) else {
+            return Ok(None);
+        };
+        let mut seen = BTreeSet::new();
+        while let Some(Moment::Time(time)) = moment
+            && seen.insert(newest.clone())
+            && let Some(descent) = self
+                .descent(&newest)
+                .filter(|one| time < one.time && !one.is_copy)
+        {
+            let mut replaced = descent.replaces.clone();
+            let (Some((old, location)), true) = (replaced.pop_first(), replaced.is_empty()) else {
+                return Ok(None);
+            };
+            gaps.clear();
+            if let (None, Some(location)) = (self.home(&old).await?, location) {
+                let why = self.reach(&location).await;
+                gaps.extend(why.map(|why| {
+                    format!("that moment is one of cluster {old}, whose place cannot be read: {why}")
+                }));
+            }
+            newest = old;
+        }
+        if let Some(Moment::Time(time)) = moment
+            && let Some(origin) = self.members.get(&newest).map(|one| &one.origin)
+            && let Some(why) = origin
+                .doubt()
+                .filter(|_| origin.value().is_some_and(|one| time < one.time))
+        {
+            gaps.insert(0, format!("that moment is before cluster {newest}, but {why}"));
+        }
+        Ok(Some((newest, gaps)))
+    }
+
+    /// The clusters of a place from which a line may lead to the newest generation.
+    async fn roots(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
+        let mut roots = backed_up(place).await?;
+        for (id, member) in &self.members {
+            // Its first backup may not be complete yet.
+            if member.origin.exists()
+                && member.place.location() == place.location()
+                && Some(id) != self.new_id.as_ref()
+            {
+                roots.insert(id.clone());
+            }
+        }
+        if roots.is_empty() {
+            // A place whose backups were deleted still leads on.
+            let own = self
+                .members
+                .iter()
+                .filter(|(_, one)| one.place.location() == place.location());
+            roots.extend(
+                own.map(|(id, _)| id.clone())
+                    .filter(|id| self.successor(id).is_some()),
+            );
+        }
+        let mut others = BTreeSet::from_iter(self.copies());
+        for (id, last) in self
+            .members
+            .iter()
+            .filter_map(|(id, one)| Some((id, one.last()?)))
+        {
+            let Some(ready) = last.ready.value().filter(|_| !last.lift.exists()) else {
+                continue;
+            };
+            others.extend(
+                ready
+                    .relatives
+                    .iter()
+                    .filter(|(_, counts)| !**counts)
+                    .map(|(id, _)| id.clone()),
+            );
+            // The newest generation needs none of the keys with which earlier ones were replaced.
+            others.extend(roots.contains(&ready.cluster_id).then(|| id.clone()));
+        }
+        let rest = &roots - &others;
+        Ok(if rest.is_empty() { roots } else { rest })
+    }
+
+    async fn choose_in(&self, place: &Place, wanted: &Wanted) -> Result<Chosen, BackupError> {
+        let pick = async |moment: Option<Moment>, cluster_id: Option<&str>| match &wanted.name {
+            Some(name) => Ok::<_, BackupError>((place.manifest(name).await?, moment)),
+            None => {
+                let until = moment.unwrap_or(Moment::Newest);
+                Ok((place.newest(until, cluster_id).await?, Some(until)))
+            }
+        };
+        let (mut moment, mut cluster_id) = (wanted.moment, wanted.cluster_id.clone());
+        // If the cluster's clock was once set back, its log and its backups do not show true times.
+        if let Some(Moment::Time(time)) = moment {
+            let (any, _) = match pick(moment, cluster_id.as_deref()).await {
+                Ok(found) => found,
+                Err(error) => pick(None, cluster_id.as_deref()).await.map_err(|_| error)?,
+            };
+            moment = Some(
+                LogArchive::new(place, &any.cluster_id)
+                    .moment_at(time, &self.keys)
+                    .await?,
+            );
+            cluster_id = Some(any.cluster_id);
+        }
+        let (manifest, until) = pick(moment, cluster_id.as_deref()).await?;
+        if until.is_some_and(|until| !manifest.is_until(until)) {
+            return Err(Obstacle::Input.because(
+                format!(
+                    "the backup {} is of a later moment, so it cannot be the beginning",
+                    manifest.name
+                ),
+                "leave out the name, and a suitable backup is chosen",
+            ));
+        }
+        Ok(Chosen {
+            place: place.clone(),
+            manifest,
+            until,
+        })
+    }
+}
+
+/// The old cluster's newest state may have the very mistake that its replacement has left out.
+fn too_young(new: &Descent, why: &str) -> BackupError {
+    let (id, since) = (&new.cluster_id, time_text(new.time));
+    let place = new.from_place.as_deref().unwrap_or("PLACE");
+    Obstacle::State.because(
+        format!("cluster {id} is generation {} since {since}, but none of its backups can be used: {why}", new.generation),
+        format!(
+            "if one of its nodes is left, use `holdfast recover`; `holdfast backup restore {place} --cluster {} \
+             --to-index {}` gives the state that it began with, without its later writes",
+            new.from, new.log_index
+        ),
+    )
+}

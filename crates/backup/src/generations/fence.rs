@@ -1,0 +1,384 @@
+//! Replaces clusters in three steps, and takes that back.
+//!
+//! The claim comes before the copy, so that a second restore is refused at once. The fence comes
+//! after all refusals, so that a restore that fails stops no cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_markers::reached;
+use holdfast_types::Millis;
+use tokio::time::{Instant, sleep};
+
+use super::life::LOOK;
+use super::{DIRECTORY, Descent, Generations, Life, Mark, Member, file};
+use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, time_text};
+
+const OVERRIDE: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
+                        cluster never runs again, and never restore from its place";
+
+/// A cluster that is being replaced.
+struct Old {
+    cluster_id: String,
+    /// Where its nodes look.
+    place: Place,
+    number: u64,
+}
+
+impl Old {
+    fn directory(&self) -> String {
+        format!("{DIRECTORY}{}", self.cluster_id)
+    }
+
+    fn file(&self, kind: &str) -> String {
+        format!("{}-{kind}", self.number)
+    }
+
+    fn lift_command(&self) -> String {
+        format!(
+            "`holdfast backup lift-fence {} --cluster {}`",
+            self.place.shown(),
+            self.cluster_id
+        )
+    }
+
+    fn taken(&self, claim: Option<&Mark>) -> BackupError {
+        let by = claim.map_or_else(String::new, |one| {
+            format!(": {}, since {}", one.cluster_id, time_text(one.time))
+        });
+        Obstacle::State.because(
+            format!(
+                "another restore is making the replacement of cluster {}{by}",
+                self.cluster_id
+            ),
+            format!(
+                "let that one end, or continue it with that cluster.id; if it was given up, run {}",
+                self.lift_command()
+            ),
+        )
+    }
+
+    async fn life(&self) -> Result<Option<Life>, BackupError> {
+        Life::find(std::slice::from_ref(&self.place), &self.cluster_id).await
+    }
+
+    /// Fails if the cluster would not believe a file with these keys.
+    async fn require_key(&self, keys: &Keys) -> Result<(), BackupError> {
+        match self.life().await?.and_then(|life| life.end?.key_fingerprint) {
+            Some(needed) if keys.with_fingerprint(&needed).is_none() => Err(Obstacle::Input.because(
+                format!(
+                    "cluster {} believes only files that were written with its key {needed}",
+                    self.cluster_id
+                ),
+                "add that key with --key-file FILE",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The clusters that one restore replaces.
+pub(crate) struct Fence {
+    new_id: String,
+    keys: Keys,
+    olds: Vec<Old>,
+}
+
+fn impossible(cluster_id: &str, why: impl std::fmt::Display) -> BackupError {
+    Obstacle::State.because(format!("cluster {cluster_id} cannot be fenced: {why}"), OVERRIDE)
+}
+
+impl Generations {
+    /// Where a cluster's nodes look for a fence, or would have.
+    pub(crate) async fn home(&self, cluster_id: &str) -> Result<Option<Place>, BackupError> {
+        if let Some(life) = Life::find(&self.places, cluster_id).await? {
+            return Ok(Some(life.place));
+        }
+        if let Some(member) = self.members.get(cluster_id) {
+            return Ok(Some(member.place.clone()));
+        }
+        // The line must go on after a cluster without a place.
+        let is_its_fence = |one: &Descent| one.cluster_id == cluster_id && one.place.is_none();
+        let mut olds = self.members.iter();
+        if let Some((_, old)) = olds.find(|(old, _)| self.successor(old).is_some_and(is_its_fence)) {
+            return Ok(Some(old.place.clone()));
+        }
+        for place in self.places.iter().filter(|_| self.descent(cluster_id).is_none()) {
+            if place.knows(cluster_id).await? {
+                return Ok(Some(place.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks that these clusters can be replaced, each in its [home](Generations::home).
+    pub(crate) async fn fence(
+        &self,
+        homes: &BTreeMap<String, Option<Place>>,
+        new_id: &str,
+    ) -> Result<Fence, BackupError> {
+        let mut olds = Vec::new();
+        for (id, home) in homes {
+            let place = home
+                .clone()
+                .ok_or_else(|| impossible(id, "its place was not found; --ledger PLACE names it"))?;
+            let member = Member::read(&place, id, &self.keys).await?;
+            let mut old = Old {
+                cluster_id: id.clone(),
+                place,
+                number: member.attempts.keys().next_back().copied().unwrap_or(1),
+            };
+            match member.last() {
+                Some(last) if last.lift.exists() && last.standing().is_none() => old.number += 1,
+                Some(last) if last.claim.value().is_none_or(|one| one.cluster_id != new_id) => {
+                    return Err(last
+                        .doubt()
+                        .map_or_else(|| old.taken(last.claim.value()), |why| impossible(id, why)));
+                }
+                _ => {}
+            }
+            old.require_key(&self.keys).await?;
+            if !old
+                .place
+                .probe()
+                .await
+                .map_err(|error| impossible(id, error))?
+                .has_conditions
+            {
+                let why =
+                    "cannot write a file only if it is absent, so two replacements could be made at once";
+                return Err(impossible(id, format!("{} {why}", old.place.shown())));
+            }
+            olds.push(old);
+        }
+        Ok(Fence {
+            new_id: new_id.to_owned(),
+            keys: self.keys.clone(),
+            olds,
+        })
+    }
+}
+
+impl Fence {
+    /// Refuses if a cluster may still run that the operator has not `named`.
+    pub(crate) async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
+        for old in self.olds.iter().filter(|old| !named.contains(&old.cluster_id)) {
+            if let Some(mut life) = old.life().await?
+                && life.may_run().await?
+            {
+                let (id, place, time) = (&old.cluster_id, old.place.shown(), time_text(life.written));
+                return Err(Obstacle::State.because(
+                    format!("cluster {id} may still run: it wrote to {place} at {time}. A replacement ends its writes"),
+                    format!("for a drill or a test, use --copy; to replace it, stop it, and add --fence {id}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps other restores from replacing the same clusters.
+    pub(crate) async fn claim(&self, now: Millis) -> Result<(), BackupError> {
+        let mark = Mark {
+            cluster_id: self.new_id.clone(),
+            time: now,
+        };
+        for old in &self.olds {
+            let name = (&*old.directory(), &*old.file("claim"));
+            let stored = file::write_once(&old.place, name, &mark, &self.keys).await?;
+            if stored.value().is_none_or(|one| one.cluster_id != self.new_id) {
+                return Err(old.taken(stored.value()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the writes of the old clusters.
+    pub(crate) async fn raise(&self, descent: &Descent) -> Result<(), BackupError> {
+        for old in &self.olds {
+            let directory = old.directory();
+            let stored =
+                file::write_once(&old.place, (&directory, &old.file("ready")), descent, &self.keys).await?;
+            let lift = file::read::<Mark>(&old.place, &directory, &old.file("lift"), &self.keys).await?;
+            if lift.exists() || stored.proven().is_none_or(|one| one.cluster_id != self.new_id) {
+                return Err(Obstacle::State.because(
+                    format!(
+                        "the claim on cluster {} was lifted or changed during this restore",
+                        old.cluster_id
+                    ),
+                    "find out who did that; if this restore is still wanted, run it again",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// What to tell an operator whose restore has failed after [`Fence::raise`].
+    pub(crate) fn standing(&self) -> String {
+        let commands: Vec<_> = self.olds.iter().map(Old::lift_command).collect();
+        format!(
+            "the fence stands, so the old cluster takes no writes; run the restore again, or lift it with {}",
+            commands.join(" and ")
+        )
+    }
+
+    /// Waits until each old cluster has stopped, or has stored all that it did before it saw the
+    /// fence. Returns a warning for each that does neither.
+    pub(crate) async fn await_last_writes(
+        &self,
+        mut note: impl FnMut(String),
+    ) -> Result<Vec<String>, BackupError> {
+        let mut warnings = Vec::new();
+        for old in &self.olds {
+            let Some(life) = old.life().await? else { continue };
+            let (id, rest) = (&old.cluster_id, life.rest(old.place.probe().await?.now));
+            if rest.is_zero() {
+                continue;
+            }
+            note(format!(
+                "waiting for cluster {id} to see the fence, or to stay silent for {} seconds",
+                rest.as_secs() + 1
+            ));
+            if !self.has_ended(life, Instant::now() + rest).await? {
+                warnings.push(format!(
+                    "cluster {id} still runs, and has not confirmed the fence; stop it, because the new cluster lacks \
+                     what it does from now on"
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+
+    async fn has_ended(&self, mut life: Life, mut silent_at: Instant) -> Result<bool, BackupError> {
+        let give_up = Instant::now() + life.silence() * 3;
+        let archive = LogArchive::new(&life.place, &life.cluster_id);
+        let (mut fenced_at, mut newest) = (None, None);
+        while Instant::now() < give_up {
+            if life
+                .end
+                .as_ref()
+                .is_some_and(|end| end.replaced_by.as_ref() == Some(&self.new_id))
+            {
+                let fenced_at = *fenced_at.get_or_insert(life.log_clock());
+                newest = archive.newest(newest.as_ref(), 0).await?;
+                if newest.as_ref().is_none_or(|file| file.time > fenced_at) {
+                    reached!("fence.confirmed");
+                    return Ok(true);
+                }
+            }
+            if Instant::now() >= silent_at {
+                return Ok(true);
+            }
+            sleep(LOOK).await;
+            if life.refresh().await? {
+                silent_at = Instant::now() + life.silence();
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// A fence or a claim to take back.
+pub struct Lifting {
+    /// The cluster that is to take writes again.
+    pub cluster_id: String,
+    /// The operator has said that this replacement was only a test.
+    pub test: Option<String>,
+    /// The time now.
+    pub now: Millis,
+}
+
+impl Generations {
+    /// Takes back the replacement of a cluster. The replacement then counts as a copy. Returns its
+    /// id, or `None` if there was nothing to take back.
+    ///
+    /// # Errors
+    /// Also if the replacement may have served people, whose erasures would then be lost.
+    pub async fn lift(&mut self, lifting: &Lifting) -> Result<Option<String>, BackupError> {
+        let id = &lifting.cluster_id;
+        let Some(last) = self
+            .members
+            .get(id)
+            .and_then(Member::last)
+            .filter(|last| !last.lift.exists())
+        else {
+            return match self.home(id).await? {
+                Some(_) => Ok(None),
+                None => Err(Obstacle::Input.because(
+                    format!("the place has nothing of cluster {id}"),
+                    "name the old cluster and its place; `holdfast backup list` shows the clusters",
+                )),
+            };
+        };
+        let named = last.claim.value().map(|one| &one.cluster_id);
+        let new_id = named
+            .or(last.ready.value().map(|one| &one.cluster_id))
+            .cloned()
+            .unwrap_or_default();
+        if last.ready.exists() {
+            self.require_unused(lifting, &new_id).await?;
+        }
+        let mark = Mark {
+            cluster_id: new_id.clone(),
+            time: lifting.now,
+        };
+        let mut olds = Vec::new();
+        for (cluster_id, member) in &self.members {
+            if let Some((number, last)) = member.attempts.iter().next_back()
+                && (cluster_id == id || last.claim.value().is_some_and(|one| one.cluster_id == new_id))
+            {
+                let (cluster_id, place, number) = (cluster_id.clone(), member.place.clone(), *number);
+                olds.push(Old {
+                    cluster_id,
+                    place,
+                    number,
+                });
+                olds[olds.len() - 1].require_key(&self.keys).await?;
+            }
+        }
+        for old in olds {
+            let name = (&*old.directory(), &*old.file("lift"));
+            if let Some(why) = file::write_once(&old.place, name, &mark, &self.keys)
+                .await?
+                .doubt()
+            {
+                return Err(BackupError::Key(why.to_owned()));
+            }
+        }
+        Ok(Some(new_id))
+    }
+
+    /// Fails unless the replacement has never run, or the operator calls it a test.
+    async fn require_unused(&mut self, lifting: &Lifting, new_id: &str) -> Result<(), BackupError> {
+        let line = self.follow(&lifting.cluster_id).await?;
+        if let Some(third) = line.clusters.get(2) {
+            return Err(Obstacle::State.because(
+                format!("cluster {new_id} has replaced this one, and was itself replaced by {third}"),
+                format!("lift the fence of cluster {new_id} first"),
+            ));
+        }
+        if lifting.test.as_deref() == Some(new_id) {
+            return Ok(());
+        }
+        let why = match (line.gaps.first(), Life::find(&self.places, new_id).await?) {
+            (Some(gap), _) => gap.clone(),
+            (None, None) => return Ok(()),
+            (None, Some(life)) => {
+                let erased = Ledger::new(&life.place, new_id)
+                    .has_own_changes(&self.keys)
+                    .await?;
+                let what = if erased {
+                    ", and has erased people or changed deletions or holds"
+                } else {
+                    ""
+                };
+                format!("cluster {new_id} has run until {}{what}", time_text(life.written))
+            }
+        };
+        Err(Obstacle::State.because(
+            format!("{why}. The old cluster lacks all that has happened there"),
+            format!(
+                "if it was only a test, stop it, and add --not-erasures-of {new_id}; if it has served people, keep it, \
+                 or go back with `holdfast backup restore --replace`, which repeats its erasures and bans"
+            ),
+        ))
+    }
+}

@@ -1,0 +1,150 @@
+//! Whether a cluster still runs, as far as its place shows. Its leader writes the end of the ledger
+//! regularly. All times are those of the place, because the operator's clock may be wrong.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_types::Millis;
+use tokio::time::{Instant, sleep};
+
+use crate::ledger::{self, End};
+use crate::manifest::random_digits;
+use crate::{BackupError, Ledger, LogArchive, Place};
+
+/// The interval of a release that did not note its own, seconds.
+const USUAL_INTERVAL_S: u64 = 60;
+/// The shortest silence after which a cluster counts as stopped. A command waits for that long.
+const SILENCE_MIN: Duration = Duration::from_secs(7);
+/// The pause between two looks while a command waits.
+pub(super) const LOOK: Duration = Duration::from_millis(300);
+
+/// The last sign of a cluster in a place.
+#[derive(Clone)]
+pub(crate) struct Life {
+    pub(crate) place: Place,
+    pub(crate) cluster_id: String,
+    pub(crate) written: Millis,
+    /// `None`: it has no ledger that can be read, but an archived log.
+    pub(crate) end: Option<End>,
+}
+
+/// What writing a file has shown about a place.
+pub(crate) struct Probe {
+    pub(crate) now: Millis,
+    /// Whether it can write a file only if that is absent.
+    pub(crate) has_conditions: bool,
+}
+
+impl Place {
+    /// Writes a file, and deletes it.
+    pub(crate) async fn probe(&self) -> Result<Probe, BackupError> {
+        const FILE: &str = "probe";
+        let (store, directory) = (self.store.briefly(), &format!(".probe-{}", random_digits()));
+        store.write(directory, FILE, "1".into()).await?;
+        let second = store.create_if_absent(directory, FILE, "2".into()).await;
+        // Some services answer a refused condition like any other refusal.
+        let first = store.create_if_absent(directory, "other", "1".into()).await;
+        let found = store.read_dated(directory, FILE, None).await;
+        // A locked bucket keeps them, which does no harm.
+        drop(store.delete(directory, &[FILE.into(), "other".into()]).await);
+        let lost = || BackupError::Invalid(format!("{} has lost a file that was just written", self.shown()));
+        let (content, now) = found?.ok_or_else(lost)?;
+        match (first, second) {
+            (Err(error), _) | (_, Err(error)) if error.is_outage() => Err(error),
+            (first, second) => Ok(Probe {
+                now,
+                has_conditions: first.is_ok() && content == "1" && !matches!(second, Ok(true)),
+            }),
+        }
+    }
+}
+
+impl Life {
+    async fn of(place: &Place, cluster_id: &str) -> Result<Option<Self>, BackupError> {
+        let end = match Ledger::new(place, cluster_id).end().await {
+            Err(error) if error.is_outage() => return Err(error),
+            // Whoever needs that ledger reports it.
+            read => read.ok().flatten(),
+        };
+        let written = match &end {
+            Some(end) => Some(end.written),
+            None => LogArchive::new(place, cluster_id)
+                .newest(None, 0)
+                .await?
+                .map(|file| file.time),
+        };
+        Ok(written.map(|written| Life {
+            place: place.clone(),
+            cluster_id: cluster_id.to_owned(),
+            written,
+            end,
+        }))
+    }
+
+    /// The newest sign in any of these places.
+    pub(crate) async fn find(places: &[Place], cluster_id: &str) -> Result<Option<Self>, BackupError> {
+        let mut all = Vec::new();
+        for place in places {
+            all.extend(Life::of(place, cluster_id).await?);
+        }
+        // A copy of a place has later files, but no later log clock.
+        Ok(all
+            .into_iter()
+            .max_by_key(|one| (one.log_clock(), std::cmp::Reverse(one.written))))
+    }
+
+    /// The same for each cluster with a ledger.
+    pub(super) async fn all(places: &[Place]) -> Result<BTreeMap<String, Self>, BackupError> {
+        let mut all = BTreeMap::new();
+        for place in places {
+            for id in place.named(ledger::DIRECTORY).await? {
+                all.extend(Life::find(places, &id).await?.map(|life| (id, life)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// The cluster's own time at that sign.
+    pub(crate) fn log_clock(&self) -> Millis {
+        self.end.as_ref().map_or(self.written, |end| Millis(end.time_ms))
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        let noted = self.end.as_ref().and_then(|end| end.interval_s);
+        Duration::from_secs(noted.unwrap_or(USUAL_INTERVAL_S))
+    }
+
+    /// After this long without a sign, the cluster counts as stopped.
+    pub(super) fn silence(&self) -> Duration {
+        SILENCE_MIN.max(self.interval() * 3)
+    }
+
+    /// How long it may still count as running, if it gives no further sign.
+    pub(super) fn rest(&self, now: Millis) -> Duration {
+        let age = Duration::from_millis(now.0.saturating_sub(self.written.0));
+        self.silence().saturating_sub(age)
+    }
+
+    /// Looks again. Returns whether there is a new sign.
+    pub(super) async fn refresh(&mut self) -> Result<bool, BackupError> {
+        let newer = Life::of(&self.place, &self.cluster_id).await?;
+        let newer = newer.filter(|one| (one.written, one.log_clock()) != (self.written, self.log_clock()));
+        Ok(newer.map(|newer| *self = newer).is_some())
+    }
+
+    /// Whether it may still run. This waits if some seconds decide that.
+    pub(super) async fn may_run(&mut self) -> Result<bool, BackupError> {
+        self.refresh().await?;
+        let (rest, began) = (self.rest(self.place.probe().await?.now), Instant::now());
+        if rest > SILENCE_MIN {
+            return Ok(true);
+        }
+        while began.elapsed() < rest {
+            sleep(LOOK).await;
+            if self.refresh().await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

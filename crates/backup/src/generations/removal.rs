@@ -1,0 +1,147 @@
+//! Deletes the backups and the archived log of one cluster. Its ledger and its generations stay,
+//! because they keep other restores right, and have only ids and times.
+
+use std::collections::BTreeSet;
+
+use super::choice::backed_up;
+use super::{Generations, Life, Role};
+use crate::{BackupError, LogArchive, Manifest, Obstacle, Place, time_text};
+
+/// What is to be deleted.
+pub struct Removal {
+    place: Place,
+    archive: LogArchive,
+    /// The complete backups, oldest first.
+    pub backups: Vec<Manifest>,
+    /// The number of files of the archived log.
+    pub log_files: usize,
+}
+
+impl Generations {
+    /// Lists what a cluster has in a place. `even_if_last`: also if no later generation has a
+    /// backup.
+    ///
+    /// # Errors
+    /// Also if the cluster may still run, or these are the last backups of its people.
+    pub async fn removal(
+        &mut self,
+        place: &Place,
+        cluster_id: &str,
+        even_if_last: bool,
+    ) -> Result<Removal, BackupError> {
+        if !place.knows(cluster_id).await? {
+            return Err(Obstacle::Input.because(
+                format!("{} has nothing of cluster {cluster_id}", place.shown()),
+                "`holdfast backup list` shows the clusters",
+            ));
+        }
+        if let Some(mut life) = Life::find(std::slice::from_ref(place), cluster_id).await?
+            && life.may_run().await?
+        {
+            return Err(Obstacle::State.because(
+                format!(
+                    "cluster {cluster_id} may still run: it wrote to the place at {}",
+                    time_text(life.written)
+                ),
+                format!("stop it, and wait for {} seconds", life.silence().as_secs()),
+            ));
+        }
+        let archive = LogArchive::new(place, cluster_id);
+        let backups = place
+            .list()
+            .await?
+            .into_iter()
+            .filter_map(|backup| backup.manifest);
+        let backups: Vec<_> = backups.filter(|one| one.cluster_id == cluster_id).collect();
+        if !even_if_last && !backups.is_empty() {
+            self.require_later_backup(cluster_id).await?;
+        }
+        let log_files = archive.files().await?.len();
+        if log_files > 0 && self.originals(cluster_id).is_none() {
+            self.require_no_earlier_backup(cluster_id, even_if_last).await?;
+        }
+        Ok(Removal {
+            place: place.clone(),
+            log_files,
+            archive,
+            backups,
+        })
+    }
+
+    /// A restore of an earlier generation finds this one's bans only in its log. `accepts_doubt`:
+    /// a place that cannot be read counts as empty.
+    async fn require_no_earlier_backup(
+        &mut self,
+        cluster_id: &str,
+        accepts_doubt: bool,
+    ) -> Result<(), BackupError> {
+        let (mut next, mut seen) = (vec![cluster_id.to_owned()], BTreeSet::new());
+        while let Some(id) = next.pop() {
+            let descent = self.members.get(&id).and_then(|one| one.origin.value());
+            let olds = descent.or(self.descent(&id)).map(|one| one.replaces.clone());
+            for (old, location) in olds
+                .into_iter()
+                .flatten()
+                .filter(|(old, _)| seen.insert(old.clone()))
+            {
+                if let (None, Some(location)) = (self.home(&old).await?, location)
+                    && let Some(why) = self.reach(&location).await.filter(|_| !accepts_doubt)
+                {
+                    return Err(Obstacle::State.because(
+                        format!("the earlier cluster {old} may have backups that need this log: {why}"),
+                        "if they are gone, add --even-if-last",
+                    ));
+                }
+                for place in &self.places {
+                    if backed_up(place).await?.contains(&old) {
+                        return Err(Obstacle::State.because(
+                            format!(
+                                "a restore of the earlier cluster {old} needs this log for its later bans"
+                            ),
+                            format!(
+                                "first run `holdfast backup delete {} --cluster {old}`",
+                                place.shown()
+                            ),
+                        ));
+                    }
+                }
+                next.push(old);
+            }
+        }
+        Ok(())
+    }
+
+    async fn require_later_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
+        let (line, role) = (self.follow(cluster_id).await?, self.role(cluster_id, false));
+        let why = match role {
+            Role::Copy => return Ok(()),
+            Role::Replaced(_) => {
+                for place in &self.places {
+                    if line.gaps.is_empty() && backed_up(place).await?.contains(line.head()) {
+                        return Ok(());
+                    }
+                }
+                let young = format!("its replacement {} has no complete backup yet", line.head());
+                line.gaps.first().cloned().unwrap_or(young)
+            }
+            _ => "no cluster is known to have replaced it".to_owned(),
+        };
+        Err(Obstacle::State.because(
+            format!("these may be the last backups of the people in cluster {cluster_id}: {why}"),
+            "if you are sure that no one needs them, add --even-if-last",
+        ))
+    }
+}
+
+impl Removal {
+    /// Deletes it. After a failure, another removal continues.
+    ///
+    /// # Errors
+    /// If the place refuses, as a locked bucket does.
+    pub async fn carry_out(&self) -> Result<(), BackupError> {
+        for manifest in &self.backups {
+            self.place.delete_known(manifest).await?;
+        }
+        self.archive.delete(|_| true).await
+    }
+}

@@ -1,0 +1,225 @@
+//! The later restrictions and changes of credentials, from the log of the state's cluster and those
+//! of its successors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_consensus::{Amending, LogPosition, Moment};
+use holdfast_machine::State;
+use holdfast_markers::reached;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::ledger;
+use holdfast_types::{Millis, counted};
+
+use super::log::Log;
+use super::plan::Spares;
+use super::trail::Trail;
+use super::{Asked, Changes, Outcome, Surroundings, findings};
+use crate::BackupError;
+use crate::erasing::Erasing;
+use crate::generations::Life;
+
+/// What has happened after a state, as far as it was read.
+pub(super) struct Reading<'a> {
+    asked: &'a Asked<'a>,
+    /// The state, without any repetitions.
+    view: Arc<dyn View>,
+    since: Millis,
+    /// That of the state's cluster is the first.
+    logs: Vec<Log<'a>>,
+    /// `None`: no later entry is archived.
+    trail: Option<Trail>,
+    /// Why changes may be missing, apart from the flaws of the logs.
+    pub(super) unknown: Vec<String>,
+}
+
+impl<'a> Reading<'a> {
+    pub(super) fn after(
+        asked: &'a Asked<'a>,
+        (view, state, position): (Arc<dyn View>, State, LogPosition),
+    ) -> Self {
+        let (kin, since) = (&asked.kin, state.stamp.millis());
+        let successors = kin
+            .successors
+            .iter()
+            .filter(|id| kin.lineage.relatives.get(*id) != Some(&false));
+        let mut logs = vec![Log::after(kin, state, position)];
+        for descent in successors.filter_map(|id| asked.generations.descent(id)) {
+            let parent = logs.iter().find(|log| log.cluster_id() == descent.from);
+            let fork = parent.map_or(since, |log| log.fork).min(descent.log_time);
+            logs.push(Log::of_successor(kin, descent, fork));
+        }
+        Reading {
+            asked,
+            view,
+            since,
+            logs,
+            trail: None,
+            unknown: Vec::new(),
+        }
+    }
+
+    /// The same if the state may lack the last entries up to its position.
+    pub(super) fn roughly(mut self) -> Self {
+        self.logs = self.logs.into_iter().map(Log::roughly).collect();
+        self
+    }
+
+    pub(super) fn trail(&self) -> Option<&Trail> {
+        self.trail.as_ref()
+    }
+
+    /// The trail, even if it is empty.
+    pub(super) async fn open(&mut self, around: &mut dyn Surroundings) -> Result<&mut Trail, BackupError> {
+        let trail = match self.trail.take() {
+            Some(trail) => trail,
+            None => {
+                let root = self.asked.order.root.keys.clone();
+                let mut trail = Trail::new(around.scratch()?, self.view.clone(), self.since, root).await?;
+                // A successor from an earlier moment may have the keys of the backup.
+                trail.open_keys(&self.asked.outline.meta).await?;
+                trail
+            }
+        };
+        Ok(self.trail.insert(trail))
+    }
+
+    /// Reads what was archived since the last call.
+    pub(super) async fn go_on(&mut self, around: &mut dyn Surroundings) -> Result<(), BackupError> {
+        for at in 0..self.logs.len() {
+            if !self.logs[at].find().await? {
+                continue;
+            }
+            if self.trail.is_none() {
+                around.note(
+                    "reading the archived log for later restrictions and changes of credentials".into(),
+                );
+                self.open(around).await?;
+            }
+            if let Some(trail) = &mut self.trail {
+                trail.fork = self.logs[at].fork;
+                self.logs[at].read_into(trail, Moment::Newest).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Until when changes are known, and why some may be missing.
+    pub(super) async fn limits(&self) -> Result<Changes, BackupError> {
+        let mut unknown = Vec::new();
+        for (at, log) in self.logs.iter().enumerate() {
+            let id = log.cluster_id();
+            let of = if at == 0 {
+                String::new()
+            } else {
+                format!("cluster {id}: ")
+            };
+            unknown.extend(log.flaws.iter().map(|flaw| format!("{of}{flaw}")));
+            if at == 0 && !log.is_archived {
+                unknown.push("no archived log continues this state".to_owned());
+            } else if !log.is_archived && Life::find(&self.asked.kin.places, id).await?.is_some() {
+                unknown.push(format!("{of}it has run, but has no archived log"));
+            }
+            let descents = self
+                .logs
+                .iter()
+                .filter_map(|one| self.asked.generations.descent(one.cluster_id()));
+            let taken = descents
+                .filter(|one| one.from == id)
+                .map(|one| one.log_index)
+                .max();
+            if let Some(index) = taken.filter(|index| log.is_archived && *index > log.last_index()) {
+                unknown.push(format!(
+                    "{of}the archived log lacks the entries {} to {index}",
+                    log.last_index() + 1
+                ));
+            }
+        }
+        unknown.extend(self.asked.kin.gaps.iter().cloned());
+        unknown.extend(self.others().await?.into_iter().map(|(id, sign)| {
+            format!("cluster {id} {sign}; if it has served the same people, its changes are not listed")
+        }));
+        unknown.extend(self.unknown.iter().cloned());
+        Ok(Changes {
+            counts: BTreeMap::new(),
+            known_until: self
+                .logs
+                .iter()
+                .rfind(|log| log.is_archived)
+                .map_or(self.since, Log::time),
+            unknown,
+        })
+    }
+
+    /// The clusters that may have served later, but whose logs are not read.
+    async fn others(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
+        let (kin, mut others) = (&self.asked.kin, BTreeMap::new());
+        for place in &kin.places {
+            // A successor serves for hours before its first backup is complete.
+            for id in place.founded_after(self.since).await? {
+                others.entry(id).or_insert("was founded later");
+            }
+            for manifest in place
+                .list()
+                .await?
+                .into_iter()
+                .filter_map(|backup| backup.manifest)
+            {
+                if manifest
+                    .shard()
+                    .is_ok_and(|shard| shard.time() > Some(self.since))
+                {
+                    others.insert(manifest.cluster_id, "has later backups");
+                }
+            }
+        }
+        let answers = kin.lineage.answers(&ledger::stages(&*self.view)?.value);
+        let is_read = |id: &String| self.logs.iter().any(|log| log.cluster_id() == id);
+        others.retain(|id, _| !is_read(id) && answers.get(id) != Some(&false));
+        Ok(others)
+    }
+
+    /// Compares the accounts of the new cluster with their last versions. With `erasing`, it
+    /// repeats what is not spared.
+    pub(super) async fn finish(
+        self,
+        state: &mut Amending,
+        erasing: Option<&Erasing<'_>>,
+        spares: &Spares,
+        around: &mut dyn Surroundings,
+    ) -> Result<Changes, BackupError> {
+        let mut changes = self.limits().await?;
+        if let Some(trail) = &self.trail {
+            let (later, now, mut sealed) = (trail.view(), around.now(), 0);
+            for found in findings::all(trail, &*later, state.view(), spares, now) {
+                let found = found?;
+                sealed += u64::from(found.is_sealed);
+                for mut finding in found.findings {
+                    if let Some(erasing) = erasing.filter(|_| finding.outcome == Outcome::LeftOut)
+                        && let Some(repair) = finding.repair(now)
+                    {
+                        erasing
+                            .protect(state, &finding.realm, &finding.account, repair)
+                            .await?;
+                        reached!("restore.ban-repeated");
+                        finding.outcome = Outcome::Repeated;
+                    }
+                    *changes
+                        .counts
+                        .entry((finding.outcome, finding.change))
+                        .or_default() += 1;
+                    around.found(&finding)?;
+                }
+            }
+            changes.unknown.extend((sealed > 0).then(|| {
+                let accounts = counted(sealed, "account", "accounts");
+                format!(
+                    "the credentials of {accounts} cannot be compared: {}",
+                    trail.why_sealed()
+                )
+            }));
+        }
+        around.found_all(&changes)?;
+        Ok(changes)
+    }
+}

@@ -1,0 +1,385 @@
+//! All that a restore can refuse before it copies anything. A copy takes hours.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_consensus::LogPosition;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::ledger::{self, Stages};
+use holdfast_types::Millis;
+use serde_json::{Value, json};
+
+use super::outline::Outline;
+use super::secrets::Secrets;
+use super::{Order, Origin, Purpose, Restore, Surroundings};
+use crate::generations::Life;
+use crate::ledger::Known;
+use crate::restore::Reach;
+use crate::{BackupError, Descent, Generations, Kin, Later, LogArchive, Obstacle, Place, time_text};
+
+/// A restore whose questions have answers.
+pub struct Asked<'o> {
+    pub(super) order: &'o Order,
+    pub(super) origin: Origin,
+    pub(super) generations: Generations,
+    pub(super) kin: Kin,
+    /// The meta family of the backup or the survivor.
+    pub(super) outline: Outline,
+    /// The new cluster's place, if it has a purpose to store there.
+    pub(super) new_place: Option<Place>,
+    /// The clusters to replace, each with the place in which its nodes look.
+    replaces: BTreeMap<String, Option<Place>>,
+    /// The clusters that the new one is a copy of.
+    pub(super) copy_of: Vec<String>,
+    /// For the audit log.
+    pub(super) decisions: Vec<Value>,
+}
+
+impl<'o> Asked<'o> {
+    /// Asks all questions that do not need the restored state. It only reads.
+    ///
+    /// # Errors
+    /// The first one without an answer. Also if a place cannot be reached.
+    pub async fn ask(
+        order: &'o Order,
+        origin: Origin,
+        mut generations: Generations,
+        around: &mut dyn Surroundings,
+    ) -> Result<Self, BackupError> {
+        let kin = generations.kin(origin.cluster_id(), &order.relatives).await?;
+        let mut reach = match &origin {
+            Origin::Backup(chosen) => Some(Reach::of(chosen, &kin.keys).await?),
+            Origin::Survivor { .. } => None,
+        };
+        if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
+            kin.require_no_successor(chosen, reach)?;
+            // A refusal after the copy would leave a claim behind.
+            if let Some(error) = reach.doubt.take().filter(|_| order.purpose.is_some()) {
+                return Err(error);
+            }
+        }
+        let outline = Outline::of(&origin, &kin.keys).await?;
+        let latest = reach.as_ref().map_or(outline.time(), |reach| reach.time);
+        let mut asked = Asked {
+            order,
+            origin,
+            generations,
+            kin,
+            outline,
+            new_place: None,
+            replaces: BTreeMap::new(),
+            copy_of: Vec::new(),
+            decisions: Vec::new(),
+        };
+        let later = asked
+            .ledgers(Known::EarlierMeta(latest), &asked.outline.meta)
+            .await?;
+        if let Some(purpose) = order.purpose {
+            Box::pin(asked.ask_about(purpose, &later)).await?;
+        }
+        if let (Origin::Backup(chosen), Some(reach)) = (&asked.origin, &reach) {
+            match asked.kin.require_no_later_sign(chosen, reach).await {
+                // Programs of earlier releases name no purpose, and keep working.
+                Err(BackupError::Refused(one)) if order.purpose.is_none() => {
+                    around.note(format!("warning: {}", one.why))
+                }
+                other => other?,
+            }
+        }
+        if let Some(warning) = asked.archive_ahead().await? {
+            around.note(warning);
+        }
+        asked.require_same_attempt()?;
+        Box::pin(asked.try_root_key(&later)).await?;
+        Ok(asked)
+    }
+
+    /// Checks what is spared, and that the old clusters can be fenced and are meant to be.
+    ///
+    /// # Errors
+    /// If not. Nothing was changed.
+    pub async fn prepare(mut self, around: &mut dyn Surroundings) -> Result<Restore<'o>, BackupError> {
+        let (order, mut fence) = (self.order, None);
+        if !self.replaces.is_empty() && !order.without_fence {
+            let possible = self.generations.fence(&self.replaces, &order.new_id()).await?;
+            fence.insert(possible).require_stopped(&order.running).await?;
+        }
+        if let Some(place) = &self.new_place {
+            place.probe().await?;
+        }
+        let spares = Box::pin(self.spares(around)).await?;
+        self.decisions.extend(spares.decisions(&order.sparing));
+        Ok(Restore {
+            asked: self,
+            spares,
+            fence,
+        })
+    }
+
+    /// Reads the ledgers, and refuses if in doubt.
+    pub(super) async fn ledgers(&self, known: Known, view: &dyn View) -> Result<Later, BackupError> {
+        let (mut later, order) = (Box::pin(self.kin.ledgers(known, view)).await?, self.order);
+        if let Some(gap) = self
+            .kin
+            .gaps
+            .first()
+            .filter(|_| !order.accepts_gaps && !order.without_fence)
+        {
+            let option = match order.purpose {
+                Some(Purpose::Replace) => "--no-fence",
+                _ => "--accept-missing-erasures",
+            };
+            return Err(Obstacle::State.because(
+                format!("erased and banned people might come back: {gap}"),
+                format!(
+                    "--ledger PLACE names a place that has moved, and --key-file FILE another key; if it is lost for \
+                     good, add {option} --reason TEXT"
+                ),
+            ));
+        }
+        if let Some(doubt) = later.doubt(order.accepts_gaps) {
+            return Err(doubt.into());
+        }
+        later.gaps.extend(self.kin.gaps.iter().cloned());
+        Ok(later)
+    }
+
+    /// Whether the restore changes accounts, or promises a cluster that serves at once.
+    pub(super) fn needs_secrets(&self, later: &Later) -> bool {
+        let order = self.order;
+        order.purpose.is_some() || later.has_changes() || order.pause_ms > 0 || !order.spared.is_empty()
+    }
+
+    async fn try_root_key(&self, later: &Later) -> Result<(), BackupError> {
+        let (order, is_needed) = (self.order, self.needs_secrets(later));
+        match Secrets::of(&self.outline.meta, order, is_needed).await {
+            // A survivor's log may have other keys, and it is judged within seconds anyway.
+            _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
+            // The keys may have changed between the backup and the moment.
+            Err(_) if order.root.keys.is_some() => {
+                let then = self.outline_of_moment().await?;
+                Secrets::of(&then.meta, order, is_needed).await.map(drop)
+            }
+            tried => tried.map(drop),
+        }
+    }
+
+    async fn ask_about(&mut self, purpose: Purpose, later: &Later) -> Result<(), BackupError> {
+        let (stages, own) = (
+            ledger::stages(&self.outline.meta)?.value,
+            self.origin.cluster_id().to_owned(),
+        );
+        let answers = self.kin.lineage.answers(&stages);
+        let is_open = |id: &&String| {
+            let is_told = self.kin.joined.contains(*id) || self.generations.mentions(id);
+            !is_told && !answers.contains_key(*id) && !stages.ancestors.contains(id)
+        };
+        if let Some(other) = later.related.iter().find(is_open) {
+            let last = Life::find(&self.kin.places, other)
+                .await?
+                .map(|life| time_text(life.log_clock()));
+            return Err(Obstacle::State.because(
+                format!(
+                    "cluster {other} is related to this one by a restore that did not say what it was for. It has run \
+                     until {}",
+                    last.as_deref().unwrap_or("an unknown time")
+                ),
+                format!("add --erasures-of {other} if it has served people, or --not-erasures-of {other} if it was a test; no later restore asks again"),
+            ));
+        }
+        let mut originals = BTreeSet::from_iter(stages.copy_of.clone());
+        originals.extend(self.generations.originals(&own).unwrap_or_default());
+        match purpose {
+            Purpose::Copy => {
+                originals.extend(stages.ancestors.iter().chain(&self.kin.joined).cloned());
+                self.decisions.push(json!({ "copy": own }));
+            }
+            Purpose::Replace => Box::pin(self.find_replaced(&stages, &originals, &answers)).await?,
+        }
+        self.copy_of = originals.into_iter().collect();
+        if let Some(name) = &self.order.new_place {
+            let place = Place::open(name).map_err(|error| {
+                Obstacle::Input.because(
+                    format!("the place in the configuration cannot be used: {error}"),
+                    "create it, or correct the configuration",
+                )
+            })?;
+            let place = self.new_place.insert(place.like(self.kin.places.first()));
+            place.refuse_copy_of(&self.copy_of).await?;
+        }
+        Ok(())
+    }
+
+    /// These are the newest generations of all lines that count. An ancestor that has no successor
+    /// is one, so that no later restore begins there.
+    async fn find_replaced(
+        &mut self,
+        stages: &Stages,
+        originals: &BTreeSet<String>,
+        answers: &BTreeMap<String, bool>,
+    ) -> Result<(), BackupError> {
+        for head in &self.kin.heads {
+            let home = self.generations.home(head).await?;
+            // A cluster that has never had a place looks for no fence.
+            if home.is_some() || stages.is_kept || head != self.origin.cluster_id() {
+                self.replaces.insert(head.clone(), home);
+            }
+        }
+        for old in stages.ancestors.iter().filter(|_| originals.is_empty()) {
+            if self.generations.has_no_successor(old)
+                && answers.get(old) != Some(&false)
+                && let Some(home) = self.generations.home(old).await?
+            {
+                self.replaces.insert(old.clone(), Some(home));
+            }
+        }
+        if let Some(other) = self
+            .order
+            .running
+            .iter()
+            .find(|id| !self.replaces.contains_key(*id))
+        {
+            let replaced = Vec::from_iter(self.replaces.keys().cloned()).join(" and ");
+            return Err(Obstacle::Input.because(
+                format!(
+                    "--fence: this restore does not replace cluster {other}, but {}",
+                    if replaced.is_empty() {
+                        "none with a place"
+                    } else {
+                        &replaced
+                    }
+                ),
+                "`holdfast backup list` shows the generations",
+            ));
+        }
+        self.require_newest_survivor()?;
+        let replaced = Vec::from_iter(self.replaces.keys());
+        self.decisions
+            .push(json!({ "replace": replaced, "fence": !self.order.without_fence }));
+        self.require_keys_of_logs().await
+    }
+
+    /// A warning if a survivor lacks writes that were certainly acknowledged.
+    async fn archive_ahead(&self) -> Result<Option<String>, BackupError> {
+        let Origin::Survivor {
+            cluster_id, survivor, ..
+        } = &self.origin
+        else {
+            return Ok(None);
+        };
+        for place in self
+            .kin
+            .places
+            .iter()
+            .filter(|_| self.order.purpose == Some(Purpose::Replace))
+        {
+            let (archive, own) = (LogArchive::new(place, cluster_id), survivor.last_log.index);
+            if let Some(end) = archive.newest(None, own).await?.filter(|end| end.last > own) {
+                return Ok(Some(format!(
+                    "warning: this node's log ends at entry {own}, but the archived log goes on until entry {}; \
+                     `holdfast backup restore {}` keeps those writes",
+                    end.last,
+                    place.shown()
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The directory of an earlier generation looks like any other, and has no moment to name.
+    fn require_newest_survivor(&self) -> Result<(), BackupError> {
+        match (&self.origin, self.kin.successors.last()) {
+            (Origin::Survivor { cluster_id, .. }, Some(newest)) if !self.order.running.contains(newest) => {
+                Err(Obstacle::State.because(
+                    format!(
+                        "this node's state is not the newest: cluster {cluster_id} was replaced, and {newest} is the \
+                         newest generation"
+                    ),
+                    format!("recover or restore that one; --fence {newest} gives up its writes, and takes this state"),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// With a missing key, a replacement would lift bans that it can know.
+    async fn require_keys_of_logs(&self) -> Result<(), BackupError> {
+        let line = [&self.kin.lineage.cluster_id]
+            .into_iter()
+            .chain(&self.kin.successors);
+        for cluster_id in line.filter(|_| !self.order.accepts_gaps) {
+            for place in &self.kin.places {
+                let archive = LogArchive::new(place, cluster_id);
+                if let Some(newest) = archive.newest(None, self.outline.position.index).await? {
+                    archive.require_key(&newest, &self.kin.keys).await.map_err(|error| match error {
+                        BackupError::Key(why) => Obstacle::Input.because(
+                            format!("the later bans of cluster {cluster_id} cannot be read: {why}"),
+                            "add that key with --key-file FILE; if it is lost, add --accept-missing-erasures --reason TEXT",
+                        ),
+                        other => other,
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What an earlier attempt has stored about the new cluster must still be true.
+    fn require_same_attempt(&self) -> Result<(), BackupError> {
+        let (id, place) = (self.order.new_id(), self.new_place.as_ref().map(Place::location));
+        let Some(earlier) = self.generations.earlier_attempt(&id) else {
+            return Ok(());
+        };
+        let (purpose, word) = match earlier.is_copy {
+            true => (Purpose::Copy, "--copy"),
+            false => (Purpose::Replace, "--replace"),
+        };
+        if self.order.purpose == Some(purpose) && earlier.place == place {
+            return Ok(());
+        }
+        Err(Obstacle::Input.because(
+            format!(
+                "cluster.id: {id} was already restored with {word} and the place {}",
+                earlier.place.as_deref().unwrap_or("none")
+            ),
+            "keep both, or take a new id from `uuidgen`",
+        ))
+    }
+
+    /// What the new cluster is. `None`: it has no purpose.
+    pub(super) fn descent(
+        &self,
+        position: LogPosition,
+        log_time: Millis,
+        later: &Later,
+        now: Millis,
+    ) -> Option<Descent> {
+        let is_copy = self.order.purpose? == Purpose::Copy;
+        let replaced = self
+            .replaces
+            .keys()
+            .map(|id| self.generations.generation(id))
+            .max();
+        let tests = later.left_out.iter().map(|id| (id.clone(), false));
+        let location =
+            |(id, home): (&String, &Option<Place>)| (id.clone(), home.as_ref().map(Place::location));
+        let mut relatives = self.kin.lineage.stored.clone();
+        relatives.extend(self.order.relatives.clone().into_iter().chain(tests));
+        Some(Descent {
+            cluster_id: self.order.new_id(),
+            place: self.new_place.as_ref().map(Place::location),
+            is_copy,
+            generation: if is_copy { 1 } else { replaced.unwrap_or(1) + 1 },
+            time: now,
+            from: self.origin.cluster_id().to_owned(),
+            from_place: match &self.origin {
+                Origin::Backup(chosen) => Some(chosen.place.location()),
+                Origin::Survivor { .. } => None,
+            },
+            log_index: position.index,
+            log_term: position.term,
+            log_time,
+            replaces: self.replaces.iter().map(location).collect(),
+            relatives,
+        })
+    }
+}

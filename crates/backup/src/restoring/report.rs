@@ -1,0 +1,70 @@
+//! What a restore has done.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_consensus::LogPosition;
+use holdfast_types::Millis;
+
+use super::{Change, Outcome};
+use crate::{Descent, Repeated};
+
+/// What a restore has done.
+#[derive(Debug, Clone)]
+pub struct Report {
+    /// The last log entry of the restored state.
+    pub position: LogPosition,
+    /// Its log clock.
+    pub log_time: Millis,
+    /// Its digest, before anything was repeated.
+    pub state_digest: [u8; 16],
+    /// Whether a digest of the old cluster has proven it.
+    pub is_proven: bool,
+    /// The later erasures.
+    pub erased: Erased,
+    /// The later restrictions and changes of credentials.
+    pub changes: Changes,
+    /// What the new cluster is. `None`: it has no purpose.
+    pub descent: Option<Descent>,
+    /// Whether the clusters that it replaces have a fence.
+    pub is_fenced: bool,
+}
+
+/// What a restore has done about later erasures.
+#[derive(Debug, Clone)]
+pub struct Erased {
+    /// All until this time are known, apart from the gaps.
+    pub known_until: Millis,
+    /// Whether any ledger was found.
+    pub has_ledger: bool,
+    /// Whether the restored state's cluster has recorded deletions and holds, too.
+    pub has_requests: bool,
+    /// What has changed.
+    pub repeated: Repeated,
+    /// Nothing is purged before this time.
+    pub paused_until: Option<Millis>,
+    /// Whether all credentials, codes, items and consents were given up.
+    pub secrets_given_up: bool,
+    /// The names of what was spared.
+    pub spared: BTreeSet<String>,
+    /// What is missing.
+    pub gaps: Vec<String>,
+}
+
+/// What a restore has found in the archived log after its state.
+#[derive(Debug, Clone, Default)]
+pub struct Changes {
+    /// The numbers of findings.
+    pub counts: BTreeMap<(Outcome, Change), u64>,
+    /// The time of the last entry that was read, or else of the state.
+    pub known_until: Millis,
+    /// Why changes may be missing.
+    pub unknown: Vec<String>,
+}
+
+impl Changes {
+    /// The numbers of findings with this outcome.
+    pub fn with(&self, outcome: Outcome) -> BTreeMap<Change, u64> {
+        let own = self.counts.iter().filter(|((one, _), _)| *one == outcome);
+        own.map(|((_, change), count)| (*change, *count)).collect()
+    }
+}

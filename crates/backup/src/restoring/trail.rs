@@ -1,0 +1,366 @@
+//! What later log entries have done to accounts. It is kept in a temporary store, so the memory
+//! does not grow with the log.
+//!
+//! | family | content |
+//! |---|---|
+//! | meta, account, credential | the last version of a row; empty if it was deleted |
+//! | change | who has changed a [`Subject`] of an account |
+//! | claim | the accounts that were created later |
+//! | activity | the [`Aside`] of an account |
+//! | due | only for a plan: what the ledgers have about an account |
+//!
+//! A purge is left out, because an account that is spared still needs its ban.
+
+mod recording;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{Kind, Versioned, View as _, kind};
+use holdfast_keys::{Keyring, RootKeys};
+use holdfast_storage::engine::{Batch, EngineError, View};
+use holdfast_storage::schema::keys::{self, WrappedKey};
+use holdfast_storage::schema::{self, RowView, account, realm};
+use holdfast_types::{
+    Account, AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Realm, RealmNumber,
+    Restriction,
+};
+use serde::{Deserialize, Serialize};
+
+use super::Scratch;
+use crate::BackupError;
+
+pub(super) type SharedRealm = Arc<Versioned<Realm>>;
+
+/// Who has made a change, and when.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Author {
+    /// The log clock.
+    pub time: Millis,
+    /// `None`: releases before 0.3.0 did not store it.
+    pub caller: Option<String>,
+    /// It may be empty.
+    pub actor: String,
+}
+
+/// A part of an account.
+pub(super) enum Subject<'s> {
+    Restriction(&'s str),
+    /// The lifting of a restriction.
+    Lift(&'s str),
+    Credential(CredentialId),
+    /// Any of them. This is known even if they cannot be opened.
+    Credentials,
+    Merge,
+    /// The deletion that is in force, or the purge.
+    Erasure,
+    /// The last undoing of a deletion.
+    Undeletion,
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Restriction(code) => write!(f, "/restriction/{code}"),
+            Subject::Lift(code) => write!(f, "/lift/{code}"),
+            Subject::Undeletion => f.write_str("/undeletion"),
+            Subject::Credential(id) => write!(f, "/credential/{id}"),
+            Subject::Credentials => f.write_str("/credentials"),
+            Subject::Merge => f.write_str("/merge"),
+            Subject::Erasure => f.write_str("/erasure"),
+        }
+    }
+}
+
+/// What the last rows of an account do not show.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Aside {
+    /// For each code, the last restriction that someone else has lifted or changed. If there is
+    /// none, the first one that its own actor has.
+    pub(super) lifted: Vec<Restriction>,
+    /// The actor who has last undone a deletion, and the others who had asked for that. `None`: all
+    /// was that actor's own.
+    pub(super) undone: Option<(String, Vec<Author>)>,
+    /// The restrictions from before a successor created the id again.
+    before_creation: Vec<Restriction>,
+    /// The restored credentials that the last row lacks only because its cluster never had them,
+    /// each with the time of its creation.
+    pub(super) unseen: Vec<(String, Millis)>,
+}
+
+pub(super) struct Trail {
+    scratch: Scratch,
+    /// The state that the entries follow. For a plan, only its meta family.
+    restored: Arc<dyn View>,
+    /// Its time.
+    since: Millis,
+    /// Its realms. Later ones have no restored account.
+    pub(super) realms: BTreeMap<RealmNumber, SharedRealm>,
+    root: Option<RootKeys>,
+    /// The cluster whose log is being read had nothing of the state from after this time.
+    pub(super) fork: Millis,
+    /// Each set of data keys, the newest last. A successor may give the id of a key to another one.
+    rings: Vec<(Vec<WrappedKey>, Arc<Keyring>)>,
+    /// Why a data key did not open.
+    key_error: Option<String>,
+}
+
+impl Trail {
+    pub(super) async fn new(
+        scratch: Scratch,
+        restored: Arc<dyn View>,
+        since: Millis,
+        root: Option<RootKeys>,
+    ) -> Result<Self, BackupError> {
+        let realms = realm::all(&*restored).map(|one| one.map(|one| (one.value.number, Arc::new(one))));
+        let mut trail = Trail {
+            realms: realms.collect::<Result<_, _>>()?,
+            scratch,
+            since,
+            restored: restored.clone(),
+            root,
+            fork: since,
+            rings: vec![Default::default()],
+            key_error: None,
+        };
+        trail.open_keys(&*restored).await?;
+        Ok(trail)
+    }
+
+    /// Adds the data keys that the root keys open. A later one may need another root key.
+    pub(super) async fn open_keys(&mut self, view: &dyn View) -> Result<(), BackupError> {
+        let Some(root) = &self.root else { return Ok(()) };
+        let stored = keys::read(view)?.value;
+        let (wrapped, ring) = ([stored.proposed, stored.keys].concat(), Keyring::default());
+        if self.rings.iter().any(|(known, _)| *known == wrapped) {
+            return Ok(());
+        }
+        for key in &wrapped {
+            match root.unwrap(&[key.to_wrapped()]).await {
+                Ok(opened) => opened.into_iter().for_each(|one| ring.insert(key.key_id(), one)),
+                Err(error) => self.key_error = Some(error.to_string()),
+            }
+        }
+        self.rings.push((wrapped, Arc::new(ring)));
+        Ok(())
+    }
+
+    pub(super) fn why_sealed(&self) -> &str {
+        let otherwise = match self.root {
+            Some(_) => "neither the restored state nor the archived log has their data key",
+            None => "the configuration lacks their root key",
+        };
+        self.key_error.as_deref().unwrap_or(otherwise)
+    }
+
+    /// The rows that were written later.
+    pub(super) fn view(&self) -> Arc<dyn View> {
+        self.scratch.engine.view().into()
+    }
+
+    /// The view with the last version of a row. `None`: it was deleted.
+    fn view_with(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
+        let later = self.view();
+        Ok(match later.get(family, key)? {
+            Some(value) => (!value.is_empty()).then_some(later),
+            None => Some(self.restored.clone()),
+        })
+    }
+
+    /// A row of an account in this view, or else its last version.
+    fn row<K: Kind<Key = AccountId>>(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<K::Value>, EngineError> {
+        let (family, key) = schema::key(&realm.value, &K::key(id.clone()));
+        let view = match view {
+            Some(view) => Some(view.clone()),
+            None => self.view_with(family, &key)?,
+        };
+        let Some(view) = view else { return Ok(None) };
+        let mut read = Ok(None);
+        for (_, ring) in self.rings.iter().rev() {
+            read = RowView::new(view.clone(), realm.clone())
+                .opening(ring)
+                .get::<K>(id);
+            if !is_sealed(&read) {
+                break;
+            }
+        }
+        Ok(read?.map(|row| row.value))
+    }
+
+    /// The same for a sealed row. `None`: its key is not open.
+    fn opened<K: Kind<Key = AccountId, Value: Default>>(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<K::Value>, EngineError> {
+        match self.row::<K>(view, realm, id) {
+            read if is_sealed(&read) => Ok(None),
+            read => Ok(Some(read?.unwrap_or_default())),
+        }
+    }
+
+    /// An account in this view, or else as its restrictions or its merge were last changed.
+    pub(super) fn account(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<Account>, EngineError> {
+        self.row::<kind::Account>(view, realm, id)
+    }
+
+    /// The credentials in this view, or else the last ones. `None`: their key is not open.
+    pub(super) fn credentials(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<Vec<Credential>>, EngineError> {
+        self.opened::<kind::Credentials>(view, realm, id)
+    }
+
+    /// All who have changed a subject, each once, in the order of their last changes.
+    pub(super) fn authors(
+        &self,
+        realm: &Realm,
+        id: &AccountId,
+        subject: &Subject<'_>,
+    ) -> Result<Vec<Author>, EngineError> {
+        let stored = self.view().get(Family::Change, &key_of(realm, id, subject))?;
+        stored.map_or(Ok(Vec::new()), |json| {
+            serde_json::from_slice(&json).map_err(damaged)
+        })
+    }
+
+    pub(super) fn put(&self, family: Family, key: Bytes, value: Bytes) -> Result<(), EngineError> {
+        let mut batch = Batch::default();
+        batch.put(family, key, value);
+        self.scratch.engine.write(batch).map(drop)
+    }
+
+    /// Whether the restored state certainly lacks the account with this key.
+    pub(super) fn is_new(&self, key: &[u8]) -> Result<bool, EngineError> {
+        Ok(self
+            .view()
+            .get(Family::Claim, key)?
+            .is_some_and(|mark| !mark.is_empty()))
+    }
+
+    /// The restrictions that an account has in the end. `last` is its last version.
+    pub(super) fn restrictions(
+        &self,
+        realm: &Realm,
+        last: &Account,
+    ) -> Result<Vec<Restriction>, EngineError> {
+        let mut all = last.restrictions.clone();
+        for earlier in self.aside(realm, &last.id)?.before_creation {
+            if !lasts_as_long(&all, &earlier) {
+                all.retain(|one| one.code != earlier.code);
+                all.push(earlier);
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) fn aside(&self, realm: &Realm, id: &AccountId) -> Result<Aside, EngineError> {
+        let stored = self.view().get(Family::Activity, &account::key(realm, id))?;
+        stored.map_or(Ok(Aside::default()), |json| {
+            serde_json::from_slice(&json).map_err(damaged)
+        })
+    }
+
+    /// The credentials that a merge in this view has brought to the survivor. `None`: that is not
+    /// known, because the merge is final or the key is not open.
+    pub(super) fn brought(
+        &self,
+        view: &Arc<dyn View>,
+        realm: &SharedRealm,
+        (merged, survivor): (&AccountId, &AccountId),
+    ) -> Result<Option<Vec<Credential>>, EngineError> {
+        let remains = self.opened::<kind::Remains>(Some(view), realm, survivor)?;
+        let own = remains
+            .into_iter()
+            .flatten()
+            .find(|one| one.account.id == *merged);
+        let both = own.zip(self.credentials(Some(view), realm, survivor)?);
+        Ok(both.map(|(own, mut all)| {
+            all.retain(|one| own.moved.credentials.contains(&one.id));
+            all
+        }))
+    }
+}
+
+/// Whether one of these restrictions has the code of another, and does not end earlier.
+pub(super) fn lasts_as_long(all: &[Restriction], other: &Restriction) -> bool {
+    let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
+    all.iter()
+        .any(|one| one.code == other.code && end(one) >= end(other))
+}
+
+pub(super) fn key_of(realm: &Realm, id: &AccountId, subject: &Subject<'_>) -> Bytes {
+    [&account::key(realm, id)[..], subject.to_string().as_bytes()]
+        .concat()
+        .into()
+}
+
+/// With another key of the same id, a row seems damaged.
+fn is_sealed<T>(read: &Result<T, EngineError>) -> bool {
+    matches!(
+        read,
+        Err(EngineError::Locked { .. } | EngineError::Damaged { .. })
+    )
+}
+
+pub(super) fn damaged(error: impl fmt::Display) -> EngineError {
+    let message = error.to_string();
+    EngineError::Damaged { message }
+}
+
+/// The last change of each caller and actor, oldest first.
+pub(super) fn distinct(mut all: Vec<Author>) -> Vec<Author> {
+    all.sort_by_key(|one| one.time);
+    let last = all
+        .into_iter()
+        .map(|one| ((one.caller.clone(), one.actor.clone()), one));
+    let mut all: Vec<Author> = BTreeMap::from_iter(last).into_values().collect();
+    all.sort_by_key(|one| one.time);
+    all
+}
+
+/// Whether the same secret opens both, however far it is used up.
+pub(super) fn has_same_secret(one: &Credential, other: &Credential) -> bool {
+    use CredentialValue::{Passkey, RecoveryCodes, Totp};
+    match (&one.value, &other.value) {
+        (Passkey(one), Passkey(other)) => one.raw_id == other.raw_id && one.public_key == other.public_key,
+        (Totp(one), Totp(other)) => one.secret == other.secret,
+        (RecoveryCodes(one), RecoveryCodes(other)) => one
+            .iter()
+            .map(|code| &code.hash)
+            .eq(other.iter().map(|code| &code.hash)),
+        (one, other) => one == other,
+    }
+}
+
+/// When a recovery code was last used that the old credential would still accept.
+pub(super) fn last_use(old: &Credential, new: &Credential) -> Option<Millis> {
+    let (CredentialValue::RecoveryCodes(old), CredentialValue::RecoveryCodes(new)) = (&old.value, &new.value)
+    else {
+        return None;
+    };
+    let unused = old.iter().zip(new).filter(|(old, _)| old.use_time.is_none());
+    unused.filter_map(|(_, new)| new.use_time).max()
+}
+
+/// Whether one of these credentials accepts all that the old one does.
+pub(super) fn stays(old: &Credential, last: &[Credential]) -> bool {
+    last.iter()
+        .any(|new| has_same_secret(old, new) && last_use(old, new).is_none())
+}

@@ -1,0 +1,112 @@
+//! The few files whose content changes, such as the end of a ledger.
+//!
+//! A bucket with a retention policy refuses to write a file twice. There, each new content gets a
+//! name of its own:
+//!
+//! ```text
+//! .rewritten/DIRECTORY/FILE/NUMBER   the numbers fall, so a list begins with the newest
+//! ```
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use holdfast_types::Millis;
+use object_store::ObjectMeta;
+
+use super::{Client, Store};
+use crate::BackupError;
+use crate::error::Trouble;
+
+/// Outdated contents are deleted after this many new ones, as far as the bucket allows it by then.
+const TIDY_EVERY: u64 = 1_000;
+
+fn versions(directory: &str, file: &str) -> String {
+    format!(".rewritten/{directory}/{file}")
+}
+
+fn name(number: u64) -> String {
+    format!("{number:020}")
+}
+
+fn number(file: &ObjectMeta) -> Option<u64> {
+    file.location.filename()?.parse().ok()
+}
+
+impl Store {
+    /// Gives a file a new content.
+    pub(crate) async fn rewrite(
+        &self,
+        directory: &str,
+        file: &str,
+        content: Bytes,
+    ) -> Result<(), BackupError> {
+        let versions = versions(directory, file);
+        let next = match self.newest_version(&versions).await? {
+            Some(newest) => newest.saturating_sub(1),
+            None => match self.write(directory, file, content.clone().into()).await {
+                Err(error) if error.trouble() == Some(Trouble::Denied) && self.is_bucket() => {
+                    match self.read(directory, file, None).await {
+                        Ok(Some(_)) => u64::MAX,
+                        _ => return Err(error),
+                    }
+                }
+                other => return other,
+            },
+        };
+        self.write(&versions, &name(next), content.into()).await?;
+        if next.is_multiple_of(TIDY_EVERY) {
+            // The newer ones are still locked. They go in a later round.
+            drop(self.delete_versions_before(&versions, next).await);
+        }
+        Ok(())
+    }
+
+    /// The newest content of such a file, and when it was written.
+    pub(crate) async fn read_newest(
+        &self,
+        directory: &str,
+        file: &str,
+    ) -> Result<Option<(Bytes, Millis)>, BackupError> {
+        let versions = versions(directory, file);
+        match self.newest_version(&versions).await? {
+            Some(newest) => self.read_dated(&versions, &name(newest), None).await,
+            None => self.read_dated(directory, file, None).await,
+        }
+    }
+
+    /// Deletes the later contents of such a file.
+    pub(crate) async fn delete_versions(&self, directory: &str, file: &str) -> Result<(), BackupError> {
+        let versions = versions(directory, file);
+        match self.newest_version(&versions).await? {
+            Some(_) => self.delete_versions_before(&versions, 0).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn delete_versions_before(&self, versions: &str, kept: u64) -> Result<(), BackupError> {
+        let mut older = self
+            .list(versions, None, |file| number(file).filter(|one| *one > kept))
+            .await?;
+        older.sort_unstable();
+        let oldest_first: Vec<String> = older.into_iter().rev().map(name).collect();
+        self.delete(versions, &oldest_first).await
+    }
+
+    async fn newest_version(&self, versions: &str) -> Result<Option<u64>, BackupError> {
+        let prefix = &self.directory(versions);
+        // A bucket lists in order, so its first answer is enough. A folder may be a copy of one.
+        let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
+        let newest = |client: Client| async move {
+            let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;
+            Ok(files.iter().filter_map(number).min())
+        };
+        match self.ask(&format!("list {versions}"), None, newest).await {
+            // Credentials that only write could not have made a second version either.
+            Err(error) if error.trouble() == Some(Trouble::Denied) => Ok(None),
+            other => other,
+        }
+    }
+
+    fn is_bucket(&self) -> bool {
+        crate::Place::is_bucket(&self.shown)
+    }
+}

@@ -1,0 +1,75 @@
+//! `holdfast backup delete`
+
+use clap::Args;
+use holdfast_backup::{Generations, Keys, Manifest};
+use holdfast_types::counted;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{failed, open_place};
+use crate::terminal::args::Global;
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, bytes};
+
+/// Delete the backups and the archived log of a cluster that no longer runs.
+///
+/// They may have people who were erased since, so no receipt is final while they share a place with
+/// the present cluster. The cluster's ledger and generations stay, because restores need them.
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
+    #[arg(value_name = "PLACE")]
+    place: String,
+    /// The cluster.
+    #[arg(long, value_name = "ID")]
+    cluster: Uuid,
+    /// Delete them. Without this, they are only counted.
+    #[arg(long)]
+    apply: bool,
+    /// Also if the cluster is no copy, and no replacement of it has a backup.
+    #[arg(long)]
+    even_if_last: bool,
+}
+
+/// Runs the command.
+pub(super) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure> {
+    let (place, id) = (open_place(&delete.place)?, delete.cluster.to_string());
+    let mut generations = Generations::read(vec![place.clone()], Keys::default(), None)
+        .await
+        .map_err(failed)?;
+    let removal = generations
+        .removal(&place, &id, delete.even_if_last)
+        .await
+        .map_err(failed)?;
+    if delete.apply {
+        removal
+            .carry_out()
+            .await
+            .map_err(|error| failed(error).hint("the same command deletes the rest"))?;
+        if place.keeps_versions() {
+            note!("the bucket keeps deleted files as old versions, until a lifecycle rule removes them");
+        }
+    }
+    let names: Vec<_> = removal.backups.iter().map(|one| &one.name).collect();
+    let size: u64 = removal.backups.iter().map(Manifest::bytes).sum();
+    let document = json!({
+        "cluster_id": id, "backups": names, "bytes": size, "log_files": removal.log_files, "deleted": delete.apply,
+    });
+    output::result(global.output, &document, || {
+        format!(
+            "{} {} ({}) and {} of cluster {id}",
+            if delete.apply {
+                "deleted"
+            } else {
+                "--apply would delete"
+            },
+            counted(names.len() as u64, "backup", "backups"),
+            bytes(size),
+            counted(
+                removal.log_files as u64,
+                "file of the archived log",
+                "files of the archived log"
+            ),
+        )
+    })
+}

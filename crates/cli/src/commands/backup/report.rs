@@ -1,0 +1,209 @@
+//! What `restore` and `recover` say when they have made a cluster.
+
+use holdfast_backup::{Change, Changes, Descent, Erased, Outcome, Repeated, Report, time_text};
+use holdfast_types::counted;
+use serde_json::{Value, json};
+
+use super::Desk;
+
+/// A report as fields of a JSON document, and as lines.
+pub(crate) struct Told {
+    fields: [(&'static str, Value); 3],
+    pub(crate) text: String,
+}
+
+impl Told {
+    /// Also prints the warnings.
+    pub(crate) fn of(report: &Report, desk: &Desk) -> Self {
+        let (erasures, erased) = erasures(&report.erased);
+        let (left_out, named) = changes(&report.changes, &desk.left_out.path.to_string_lossy());
+        let (purpose, meant) = purpose(report);
+        Told {
+            fields: [
+                ("erasures", erasures),
+                ("left_out", left_out),
+                ("purpose", purpose),
+            ],
+            text: format!("{erased}\n{named}{meant}"),
+        }
+    }
+
+    pub(crate) fn add_to(&self, document: &mut Value) {
+        for (name, value) in &self.fields {
+            document[name] = value.clone();
+        }
+    }
+}
+
+fn purpose(report: &Report) -> (Value, String) {
+    let Some(Descent {
+        is_copy,
+        generation,
+        from,
+        replaces,
+        place,
+        ..
+    }) = &report.descent
+    else {
+        note!(
+            "warning: without --replace or --copy, later restores must ask whether this cluster has served people"
+        );
+        return (Value::Null, String::new());
+    };
+    let olds: Vec<&str> = replaces.keys().map(String::as_str).collect();
+    if place.is_none() && !is_copy {
+        note!(
+            "warning: the new cluster has neither [backup] nor [erasure], so no later restore knows its erasures"
+        );
+    }
+    let text = match (olds.join(" and "), report.is_fenced) {
+        _ if *is_copy => format!("this is a copy of cluster {from}, for tests"),
+        (olds, true) => format!(
+            "this is generation {generation}; cluster {olds} takes no more writes once it sees the fence"
+        ),
+        (_, false) => format!(
+            "this is generation {generation}; there is no fence, so make sure that the old cluster never runs again"
+        ),
+    };
+    let document = json!({
+        "kind": if *is_copy { "copy" } else { "replacement" },
+        "generation": generation,
+        "from": from,
+        "replaces": olds,
+        "fenced": report.is_fenced,
+    });
+    (document, format!("\n{text}"))
+}
+
+fn changes(changes: &Changes, file: &str) -> (Value, String) {
+    for why in &changes.unknown {
+        note!("warning: the restore may lift restrictions and revive credentials that it cannot name: {why}");
+    }
+    let [lacking, repeated, spared] =
+        [Outcome::LeftOut, Outcome::Repeated, Outcome::Spared].map(|one| changes.with(one));
+    let [count, repeated_count, spared_count] =
+        [&lacking, &repeated, &spared].map(|all| all.values().sum::<u64>());
+    let named = |count| {
+        counted(
+            count,
+            "later restriction or change of credentials",
+            "later restrictions and changes of credentials",
+        )
+    };
+    if lacking
+        .keys()
+        .any(|change| !matches!(change, Change::Added | Change::Lifted))
+    {
+        note!(
+            "warning: the new cluster lacks {}; repeat what {file} names before clients connect",
+            named(count)
+        );
+    }
+    let known_until = time_text(changes.known_until);
+    let end = format!("nothing is known of changes after {known_until}");
+    let mut text = String::new();
+    for (what, count) in [("repeated", repeated_count), ("spared", spared_count)] {
+        if count > 0 {
+            text += &format!("{what}: {}, see {file}\n", named(count));
+        }
+    }
+    text += &match (count, changes.unknown.is_empty()) {
+        (0, true) => format!("no restriction or change of credentials is left out; {end}"),
+        (0, false) => {
+            format!("it is not known which restrictions and changes of credentials are left out; {end}")
+        }
+        (_, true) => format!("left out: {}, see {file}; {end}", named(count)),
+        (_, false) => format!("left out: {}, see {file}, and perhaps more; {end}", named(count)),
+    };
+    let document = json!({
+        "file": file,
+        "changes": lacking,
+        "repeated": repeated,
+        "spared": spared,
+        "known_until": known_until,
+        "unknown": changes.unknown,
+    });
+    (document, text)
+}
+
+fn erasures(erased: &Erased) -> (Value, String) {
+    let (repeated, known_until) = (&erased.repeated, time_text(erased.known_until));
+    let paused_until = erased.paused_until.map(time_text);
+    if erased.secrets_given_up {
+        note!(
+            "all credentials, codes, items and consents were given up; accounts that had credentials or items have the \
+             restriction secrets_lost"
+        );
+    }
+    if !erased.has_ledger {
+        note!(
+            "warning: no ledger of erasures was found, so accounts and purpose keys that were erased after {known_until} are back; see --ledger"
+        );
+    } else if !erased.has_requests {
+        note!(
+            "warning: the ledger has requests for deletion, their undoing and legal holds only since the upgrade to 0.4.0 was final; earlier ones after the restored moment may be lost"
+        );
+    }
+    let document = json!({
+        "known_until": known_until,
+        "has_ledger": erased.has_ledger,
+        "purged_accounts": repeated.accounts,
+        "purged_realms": repeated.realms,
+        "destroyed_keys": repeated.keys,
+        "repeated_deletions": repeated.deletions,
+        "undone_deletions": repeated.undeletions,
+        "undone_merges": repeated.separated,
+        "accounts_with_changed_holds": repeated.holds,
+        "unmerged": repeated.unmerged,
+        "due_purges": repeated.due,
+        "postponed_purges": repeated.postponed,
+        "paused_until": paused_until,
+        "secrets_given_up": erased.secrets_given_up,
+        "spared": erased.spared,
+        "missing": erased.gaps,
+    });
+    let parts = [
+        counted(repeated.accounts, "account", "accounts"),
+        counted(repeated.realms, "realm", "realms"),
+        counted(repeated.keys, "purpose key", "purpose keys"),
+    ];
+    let missing = if erased.gaps.is_empty() {
+        ""
+    } else {
+        ", apart from the missing ones"
+    };
+    let spared =
+        (!erased.spared.is_empty()).then(|| format!("\naccounts and realms spared: {}", erased.spared.len()));
+    let more: String = spared
+        .into_iter()
+        .chain(erased.gaps.iter().map(|gap| format!("\nmissing: {gap}")))
+        .collect();
+    let text = format!(
+        "erasures are known until {known_until}{missing}; erased again: {}{}{more}",
+        parts.join(", "),
+        details(repeated, paused_until)
+    );
+    (document, text)
+}
+
+/// A further line of the report for each kind of change that was made.
+fn details(repeated: &Repeated, paused_until: Option<String>) -> String {
+    let counts = [
+        ("requests for deletion repeated", repeated.deletions),
+        ("deletions undone", repeated.undeletions),
+        ("merges undone", repeated.separated),
+        ("accounts whose legal holds have changed", repeated.holds),
+        (
+            "purges that are due when the node starts (see --pause-purges)",
+            repeated.due,
+        ),
+        ("purges put off", repeated.postponed),
+    ];
+    let lines = counts.iter().filter(|(_, count)| *count > 0);
+    let lines = lines.map(|(what, count)| format!("\n{what}: {count}"));
+    let pause = paused_until.map(|until| format!("\npurges and retention are paused until {until}"));
+    let unmerged = repeated.unmerged.iter().map(|(account, survivor)| {
+        format!("\n{account} has the deletion or the holds of {survivor}, into which it was merged later")
+    });
+    lines.chain(unmerged).chain(pause).collect()
+}

@@ -1,0 +1,356 @@
+//! The options and the surroundings that `restore` and `recover` share.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::BufWriter;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use holdfast_backup::{
+    Asked, BackupError, Changes, Finding, Generations, Keys, Order, Place, Purpose, RootKeyChoice, Sparing,
+    Step, Surroundings, time_text,
+};
+use holdfast_formats::text;
+use holdfast_node::{Config, SystemClock};
+use holdfast_storage_rocksdb::RocksEngine;
+use holdfast_types::{Actor, Clock, Millis, counted};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::copy_progress::CopyProgress;
+use super::ledgers::Ledgers;
+use super::left_out::LeftOut;
+use super::scratch::Scratch;
+use super::{check_id_is_new, engine_options, failed, new_cluster, open_place, read_key};
+use crate::serve::data_dir;
+use crate::terminal::args::{Global, duration_with_unit, not_empty};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// Memory for the later changes. The rest of them is on the disk.
+const SCRATCH_BYTES: u64 = 64 << 20;
+
+/// What the new cluster is for.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Purpose")]
+struct For {
+    /// The new cluster takes the place of the old one, which then takes no more writes. Later
+    /// restrictions and revocations are repeated.
+    #[arg(long, conflicts_with = "copy")]
+    replace: bool,
+    /// The new cluster is for tests. It writes nothing to the old one's place, and no later restore
+    /// repeats its erasures.
+    #[arg(long)]
+    copy: bool,
+    /// Replace this cluster even if it may still run.
+    #[arg(long, value_name = "CLUSTER", requires = "replace")]
+    fence: Vec<Uuid>,
+    /// Replace although the old place cannot be reached or written. Nothing then stops the old
+    /// cluster.
+    #[arg(long, requires_all = ["replace", "reason"], conflicts_with = "fence")]
+    no_fence: bool,
+    /// Restore nothing, and write the later changes to this new file, with callers and actors.
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+}
+
+/// The options of a restore or a recovery.
+#[derive(Debug, Args)]
+pub(crate) struct Restoring {
+    #[command(flatten)]
+    purpose: For,
+    #[command(flatten)]
+    ledgers: Ledgers,
+    /// Keep an account or a realm that was deleted or purged by mistake: ID for the default realm,
+    /// realms/REALM/accounts/ID or realms/REALM. May be repeated.
+    #[arg(long, value_name = "NAME", value_parser = not_empty, requires = "reason")]
+    spare: Vec<String>,
+    /// The same for the first word of each line in this file. `backup verify --list-erased` writes
+    /// such lines.
+    #[arg(long, value_name = "FILE", requires = "reason")]
+    spare_file: Option<PathBuf>,
+    /// Do not repeat the deletions, restrictions and changes of credentials that only this actor
+    /// has made. May be repeated.
+    #[arg(long, value_name = "ID", value_parser = not_empty, requires = "reason")]
+    spare_by_actor: Vec<String>,
+    /// Do not repeat the lines of this plan that you have marked with `spare`.
+    #[arg(long, value_name = "FILE", requires = "reason", conflicts_with = "plan")]
+    with_plan: Option<PathBuf>,
+    /// Give yourself this long to look, such as 7d, and at most 30d. Until then no grace period
+    /// that has begun ends, and no rule for retention applies.
+    #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
+    pause_purges: Option<Duration>,
+    /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.
+    #[arg(long, requires = "reason")]
+    accept_missing_erasures: bool,
+    /// The root key is lost for good: keep the accounts, but no credentials, codes, items and
+    /// consents. Accounts that had credentials or items get the restriction `secrets_lost`.
+    #[arg(long, requires = "reason")]
+    give_up_secrets: bool,
+    /// Why, for the audit log of the new cluster. Required with the options that spare, pause,
+    /// accept or give up, and with --no-fence.
+    #[arg(long, value_name = "TEXT", value_parser = not_empty)]
+    reason: Option<String>,
+    /// Opaque id of the person who has decided that.
+    #[arg(long, value_name = "ID")]
+    actor: Option<String>,
+}
+
+/// A pause delays erasures that people have asked for, so a typing error must not make it endless.
+fn pause(text: &str) -> Result<Duration, String> {
+    let length = duration_with_unit(text)?;
+    let is_allowed = (1..=30 * 86_400).contains(&length.as_secs());
+    is_allowed
+        .then_some(length)
+        .ok_or_else(|| "must be from 1s to 30d".to_owned())
+}
+
+/// The keys on the command line, or else the key of the new node. That key may be meant only for
+/// its future backups, so it need not exist yet, and the old backup need not be encrypted.
+fn or_configured(given: Keys, config: &Config) -> Result<Keys, Failure> {
+    let key_file = config.ledger_key_file();
+    match key_file.filter(|file| given.keys.is_empty() && file.exists()) {
+        Some(file) => Ok(Keys {
+            keys: vec![read_key(file)?],
+            allow_unencrypted: true,
+        }),
+        None => Ok(given),
+    }
+}
+
+impl Restoring {
+    /// The full names of what is spared.
+    fn spared(&self) -> Result<BTreeSet<String>, Failure> {
+        let mut names = self.spare.clone();
+        if let Some(file) = &self.spare_file {
+            let lines = text::read(file)?;
+            names.extend(
+                lines
+                    .lines()
+                    .filter_map(|line| line.split_whitespace().next())
+                    .map(String::from),
+            );
+            if names.len() == self.spare.len() {
+                return Err(Failure::usage(format!(
+                    "--spare-file: {} has no name",
+                    file.display()
+                )));
+            }
+        }
+        let full_name = |name: String| match name.starts_with("realms/") {
+            true => name,
+            false => format!("realms/default/accounts/{name}"),
+        };
+        Ok(names.into_iter().map(full_name).collect())
+    }
+
+    fn sparing(&self) -> Result<Sparing, Failure> {
+        let mut sparing = match &self.with_plan {
+            Some(file) => Sparing::of_plan(&text::read(file)?).map_err(failed)?,
+            None => Sparing::default(),
+        };
+        sparing.actors.extend(self.spare_by_actor.iter().cloned());
+        Ok(sparing)
+    }
+
+    /// What the options and the new node's configuration say.
+    pub(crate) async fn order(&self, config: &Config, old_cluster_id: &str) -> Result<Order, Failure> {
+        let new = new_cluster(config, old_cluster_id)?;
+        check_id_is_new(config).await?;
+        let For { replace, copy, .. } = self.purpose;
+        Ok(Order {
+            new,
+            new_place: config.ledger_place().map(str::to_owned),
+            purpose: replace
+                .then_some(Purpose::Replace)
+                .or(copy.then_some(Purpose::Copy)),
+            running: self.purpose.fence.iter().map(Uuid::to_string).collect(),
+            without_fence: self.purpose.no_fence,
+            relatives: self.ledgers.relatives()?,
+            accepts_gaps: self.accept_missing_erasures,
+            spared: self.spared()?,
+            sparing: self.sparing()?,
+            pause_ms: self.pause_purges.map_or(0, |length| length.as_millis() as u64),
+            actor: Actor {
+                actor: self.actor.clone().unwrap_or_default(),
+                reason: self.reason.clone().unwrap_or_default(),
+                ..Actor::default()
+            },
+            root: RootKeyChoice {
+                keys: config.root_keys(),
+                has_previous: config.previous_root_key.is_some(),
+                gives_up_secrets: self.give_up_secrets,
+            },
+        })
+    }
+
+    /// Reads the place of the backup, that of the new node's `config` and those of the options.
+    pub(crate) async fn generations(
+        &self,
+        of_backup: Option<&Place>,
+        given: Keys,
+        config: &Config,
+    ) -> Result<Generations, Failure> {
+        let (mut places, mut keys) = (Vec::from_iter(of_backup.cloned()), or_configured(given, config)?);
+        match config.ledger_place().map(open_place) {
+            Some(Ok(place)) => places.push(place),
+            Some(Err(failure)) if places.is_empty() => return Err(failure),
+            // The folder may be meant only for the new cluster. If a ledger is missed, that is a
+            // gap.
+            Some(Err(failure)) => {
+                note!(
+                    "warning: no ledger was read from the place in the configuration: {}",
+                    failure.message
+                );
+            }
+            None => {}
+        }
+        places.extend(self.ledgers.places()?);
+        // The backup may have been made with another key than the ledger.
+        if let Some(file) = config.ledger_key_file().filter(|file| file.exists()) {
+            let key = read_key(file)?;
+            if keys
+                .keys
+                .iter()
+                .all(|other| other.fingerprint() != key.fingerprint())
+            {
+                keys.keys.push(key);
+            }
+        }
+        let new_id = Some(config.cluster_id().to_string());
+        Generations::read(places, keys, new_id).await.map_err(failed)
+    }
+
+    /// Whether only the plan is wanted.
+    pub(crate) fn only_plans(&self) -> bool {
+        self.purpose.plan.is_some()
+    }
+
+    /// Writes the plan, if that is wanted.
+    pub(crate) async fn plan(
+        &self,
+        asked: &Asked<'_>,
+        desk: &mut Desk,
+        global: &Global,
+    ) -> Result<(), Failure> {
+        let Some(path) = &self.purpose.plan else {
+            return Ok(());
+        };
+        // It may be a plan that the operator has spent an hour on.
+        let file = File::create_new(path).map_err(|error| match error.kind() {
+            std::io::ErrorKind::AlreadyExists => {
+                Failure::usage(format!("--plan: {} exists already", path.display()))
+                    .hint("--with-plan FILE restores with an edited plan; for a new one, choose another name")
+            }
+            _ => Failure::io(path.display(), &error),
+        })?;
+        let written = Box::pin(asked.write_plan(&mut BufWriter::new(file), desk)).await;
+        // Half a plan would look like a whole one.
+        let (lines, known) = written
+            .map_err(failed)
+            .inspect_err(|_| drop(std::fs::remove_file(path)))?;
+        for why in &known.unknown {
+            note!("warning: the plan may lack changes: {why}");
+        }
+        let known_until = time_text(known.known_until);
+        let document =
+            json!({ "plan": path, "lines": lines, "known_until": known_until, "unknown": known.unknown });
+        output::result(global.output, &document, || {
+            format!(
+                "{} has {}, known until {known_until}; nothing was restored",
+                path.display(),
+                counted(lines, "later change", "later changes")
+            )
+        })
+    }
+}
+
+/// The terminal and the new node's directory, as a restore sees them.
+pub(crate) struct Desk {
+    directory: PathBuf,
+    /// The size of the backup, and whether a bar may be shown.
+    copy: (u64, bool),
+    progress: Option<CopyProgress>,
+    pub(super) left_out: LeftOut,
+}
+
+impl Desk {
+    pub(crate) fn new(directory: &Path, backup_bytes: u64, shows_progress: bool) -> Self {
+        data_dir::keep_new_files_private();
+        Desk {
+            directory: directory.to_owned(),
+            copy: (backup_bytes, shows_progress),
+            progress: None,
+            left_out: LeftOut::new(directory),
+        }
+    }
+}
+
+impl Surroundings for Desk {
+    fn now(&self) -> Millis {
+        SystemClock.now()
+    }
+
+    fn scratch(&mut self) -> Result<holdfast_backup::Scratch, BackupError> {
+        let unusable =
+            |why: String| BackupError::Local(format!("{} cannot be used: {why}", self.directory.display()));
+        data_dir::create(&self.directory).map_err(|failure| BackupError::Invalid(failure.message))?;
+        let scratch = Scratch::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
+        let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_BYTES));
+        Ok(holdfast_backup::Scratch {
+            engine: Arc::new(engine.map_err(|error| unusable(error.to_string()))?),
+            guard: Box::new(scratch),
+        })
+    }
+
+    fn step(&mut self, step: Step) {
+        let (bytes, is_visible) = self.copy;
+        self.progress
+            .get_or_insert_with(|| CopyProgress::new(bytes, is_visible))
+            .restored(step);
+    }
+
+    fn note(&mut self, text: String) {
+        self.progress = None;
+        note!("{text}");
+    }
+
+    fn found(&mut self, finding: &Finding) -> Result<(), BackupError> {
+        self.left_out.add(finding)
+    }
+
+    fn found_all(&mut self, changes: &Changes) -> Result<(), BackupError> {
+        self.progress = None;
+        self.left_out.finish(changes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_the_configuration_is_used_if_none_is_given() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("backup.key");
+        let backup = holdfast_node::config::BackupSection {
+            key_file: Some(file.clone()),
+            ..Default::default()
+        };
+        let config = Config {
+            backup: Some(backup),
+            ..Config::default()
+        };
+        assert!(or_configured(Keys::default(), &config).unwrap().keys.is_empty());
+        std::fs::write(&file, "ab".repeat(32)).unwrap();
+        let configured = or_configured(Keys::default(), &config).unwrap();
+        assert_eq!((configured.keys.len(), configured.allow_unencrypted), (1, true));
+        let given = Keys {
+            allow_unencrypted: false,
+            ..configured
+        };
+        assert!(!or_configured(given, &config).unwrap().allow_unencrypted);
+    }
+}

@@ -1,0 +1,434 @@
+//! Random histories of erasures, holds, merges, restores and copies. Only the first state comes
+//! from a node. After that, the account rules work on the states directly, so a history takes
+//! milliseconds. `HOLDFAST_HISTORIES` chooses how many there are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use holdfast_accounts::{Context, Evaluation, Lifecycle, Operation, Outcome, Request, evaluate, find_person};
+use holdfast_backup::{Asked, BackupError, Generations, Keeper, Keys, Ledger, Order, Origin, Place, Purpose};
+use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
+use holdfast_machine::Body;
+use holdfast_storage::engine::Engine;
+use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage::schema::{self, RowView, ledger};
+use holdfast_types::{AccountId, AccountState, Actor, Caller, Clock, ClusterId, Millis, ShardId, SplitMix64};
+use uuid::Uuid;
+
+use super::Ahead;
+use super::site::{Site, name};
+
+const PEOPLE: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+
+/// What has become of an account, or of its survivor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Active,
+    Pending,
+    Gone,
+}
+
+/// A cluster, or its state at an earlier moment.
+#[derive(Clone)]
+struct State {
+    id: Uuid,
+    disk: FaultyDisk,
+    place: PathBuf,
+}
+
+impl State {
+    fn engine(&self) -> Arc<dyn Engine> {
+        Arc::new(self.disk.open().unwrap())
+    }
+
+    async fn open(&self) -> Amending {
+        Amending::of_survivor(self.engine(), ShardId(0)).await.unwrap()
+    }
+
+    async fn saved(&self) -> State {
+        let path = crate::common::new_uuid().to_string();
+        self.engine().checkpoint(Path::new(&path)).await.unwrap();
+        let disk = self.disk.restore_checkpoint(Path::new(&path), 1).unwrap();
+        State { disk, ..self.clone() }
+    }
+
+    /// For each person: the stage, and whether there is a hold.
+    async fn fates(&self) -> Vec<(Stage, bool)> {
+        let rows = rows(&self.open().await);
+        let fate = |id: &str| {
+            let holder = find_person(&rows, &AccountId::new(id).unwrap()).unwrap().unwrap();
+            let stage = match holder.state() {
+                AccountState::Deleted => Stage::Gone,
+                AccountState::PendingDeletion => Stage::Pending,
+                _ => Stage::Active,
+            };
+            (stage, !holder.legal_holds.is_empty())
+        };
+        PEOPLE.map(fate).into()
+    }
+}
+
+fn rows(state: &Amending) -> RowView {
+    let realm = schema::realm::all(&*state.view()).next().unwrap().unwrap();
+    RowView::new(state.view(), Arc::new(realm)).for_a_plan(state.state(), 0)
+}
+
+fn open(place: &Path) -> Place {
+    Place::create(place.to_str().unwrap()).unwrap()
+}
+
+/// Does what the sequencer does. Returns whether the rules have allowed it.
+async fn change(state: &mut Amending, account: &str, operation: Operation, now: Millis) -> bool {
+    let rows = rows(state);
+    let request = Request {
+        realm: rows.realm().number,
+        caller: Caller::new("test"),
+        actor: Actor {
+            reason: "asked".into(),
+            ..Actor::default()
+        },
+        request_id: None,
+        account: AccountId::new(account).unwrap(),
+        operation,
+    };
+    let context = Context {
+        realm: rows.realm(),
+        now,
+        log_clock: state.state().stamp.millis(),
+        doubt: Default::default(),
+    };
+    let Ok(Evaluation::Propose(plan)) = evaluate(&rows, &context, &request) else {
+        return false;
+    };
+    if matches!(plan.outcome, Outcome::Refused { .. }) || plan.writes.is_empty() {
+        return false;
+    }
+    let mut mutation = schema::encode_changes(&rows, &plan).unwrap();
+    mutation.extend(
+        ledger::append(
+            rows.stored(),
+            plan.erasures.iter().map(|one| (Some(rows.realm()), one)),
+        )
+        .unwrap(),
+    );
+    state.apply(Body::Mutate(mutation), now).await.unwrap();
+    true
+}
+
+/// The clock of a history.
+struct At(Millis);
+
+impl holdfast_backup::Surroundings for At {
+    fn now(&self) -> Millis {
+        self.0
+    }
+
+    fn scratch(&mut self) -> Result<holdfast_backup::Scratch, BackupError> {
+        unreachable!("these clusters archive no log")
+    }
+}
+
+struct History {
+    random: SplitMix64,
+    folder: tempfile::TempDir,
+    now: Millis,
+    /// Whether a replaced cluster goes on serving for a while, as one of an earlier release would.
+    is_side_by_side: bool,
+    /// What has happened, for the message of a failure.
+    told: Vec<String>,
+    /// The states of the clusters that have served.
+    moments: Vec<State>,
+    /// For each cluster: whether it has served.
+    has_served: BTreeMap<String, bool>,
+    /// The clusters about which no restore with a purpose may ask.
+    answered: BTreeSet<String>,
+    places: BTreeSet<PathBuf>,
+    /// For each person, the first of all with whom a serving cluster has ever merged them.
+    groups: Vec<usize>,
+    /// Those whose deletion or purge a serving cluster was asked for.
+    erased: BTreeSet<usize>,
+    purged: BTreeSet<usize>,
+}
+
+impl History {
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.below(bound as u64) as usize
+    }
+
+    /// Makes some changes, and records them as the leader would.
+    async fn serve(&mut self, cluster: &State, counts: bool) {
+        let mut state = cluster.open().await;
+        for _ in 0..self.below(5) {
+            let (who, other, kind) = (self.below(PEOPLE.len()), self.below(4), self.below(10));
+            let case_reference = "case".to_owned();
+            let operation = match kind {
+                0 | 1 => Operation::Delete { etag: None },
+                2 | 3 => Operation::Undelete { etag: None },
+                4 => Operation::Lifecycle(Lifecycle::PurgeNow { etag: None }),
+                5 => Operation::Lifecycle(Lifecycle::PlaceLegalHold { case_reference }),
+                6 => Operation::Lifecycle(Lifecycle::LiftLegalHold { case_reference }),
+                // Half of the people are never merged, so their fates are known exactly.
+                7 | 8 if who < 4 => Operation::Lifecycle(Lifecycle::MergeAccount {
+                    merged: AccountId::new(PEOPLE[other]).unwrap(),
+                    key_seed: None,
+                }),
+                _ => Operation::Lifecycle(Lifecycle::UndoMerge),
+            };
+            let (text, is_merge) = (format!("{operation:?}"), matches!(kind, 7 | 8) && who < 4);
+            self.now = self.now.plus(1_000);
+            if !change(&mut state, PEOPLE[who], operation, self.now).await {
+                continue;
+            }
+            self.told.push(format!(
+                "{}: {} {text}",
+                cluster.id.as_u128() % 1_000,
+                PEOPLE[who]
+            ));
+            if counts {
+                self.erased.extend(matches!(kind, 0 | 1 | 4).then_some(who));
+                self.purged.extend((kind == 4).then_some(who));
+                let (from, to) = (self.groups[other], self.groups[who]);
+                self.groups
+                    .iter_mut()
+                    .filter(|one| is_merge && **one == from)
+                    .for_each(|one| *one = to);
+            }
+        }
+        self.record(cluster, &mut state).await;
+        drop(state);
+        if counts {
+            self.moments.push(cluster.saved().await);
+            self.told.push(format!("moment {}", self.moments.len() - 1));
+        }
+    }
+
+    async fn record(&self, cluster: &State, state: &mut Amending) {
+        let ledger = Ledger::new(&open(&cluster.place), &cluster.id.to_string());
+        let last = Keeper::default()
+            .copy(&ledger, &*state.view(), self.now, None)
+            .await
+            .unwrap();
+        let mut stages = ledger::stages(&*state.view()).unwrap();
+        (stages.value.recorded, stages.value.is_kept) = (last, true);
+        state
+            .apply(Body::Mutate(stages.mutation()), self.now)
+            .await
+            .unwrap();
+        // No restore has to wait until the cluster counts as stopped.
+        for ledger in fs::read_dir(&cluster.place).unwrap() {
+            if let Ok(end) = File::open(ledger.unwrap().path().join("end.json")) {
+                end.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+            }
+        }
+    }
+
+    /// Restores a moment, and answers each question truly. `None`: the operator would have to
+    /// choose another moment.
+    async fn restore(&mut self, live: &State, purpose: Option<Purpose>, counts: bool) -> Option<State> {
+        let (at, number) = (self.below(self.moments.len()), self.has_served.len() as u128);
+        let from = self.moments[at].clone();
+        let is_new_place = purpose == Some(Purpose::Copy)
+            || (purpose.is_some() && !self.is_side_by_side && self.below(2) == 0);
+        let place = if is_new_place {
+            self.folder.path().join(number.to_string())
+        } else {
+            live.place.clone()
+        };
+        let new = NewCluster {
+            cluster_id: ClusterId(Uuid::from_u128(number)),
+            node_id: 1,
+            addresses: PeerAddresses::default(),
+        };
+        let mut order = Order {
+            purpose,
+            new_place: Some(open(&place).shown().to_owned()),
+            ..Order::new(new)
+        };
+        self.told.push(format!(
+            "{number} from moment {at}: {purpose:?}, serves: {counts}, new place: {is_new_place}"
+        ));
+        loop {
+            self.now = self.now.plus(1_000);
+            let made = State {
+                id: order.new.cluster_id.0,
+                place: place.clone(),
+                ..from.saved().await
+            };
+            match Box::pin(self.attempt(&order, &from, &made)).await {
+                Ok(()) => {
+                    self.note_made(&order, &made, counts);
+                    return Some(made);
+                }
+                Err(error) if self.answer(&mut order, &error) => {}
+                Err(_) => return None,
+            }
+        }
+    }
+
+    async fn attempt(&mut self, order: &Order, from: &State, made: &State) -> Result<(), BackupError> {
+        // The places of copies and earlier generations do no harm, but are not needed.
+        let others = self.places.clone().into_iter().filter(|_| self.below(4) == 0);
+        let places = [from.place.clone()]
+            .into_iter()
+            .chain(others)
+            .map(|one| open(&one))
+            .collect();
+        let generations = Generations::read(places, Keys::default(), Some(made.id.to_string())).await?;
+        let (engine, around) = (made.engine(), &mut At(self.now));
+        let survivor = Survivor {
+            cluster_id: ClusterId(from.id),
+            ..Survivor::read(&engine, ShardId(0)).await.unwrap()
+        };
+        let asked = Box::pin(Asked::ask(
+            order,
+            Origin::of_survivor(survivor, &*engine),
+            generations,
+            around,
+        ))
+        .await?;
+        let prepared = Box::pin(asked.prepare(around)).await?;
+        Box::pin(prepared.carry_out(engine, around)).await.map(drop)
+    }
+
+    fn note_made(&mut self, order: &Order, made: &State, counts: bool) {
+        self.has_served.insert(made.id.to_string(), counts);
+        self.places.insert(made.place.clone());
+        if order.purpose.is_some() {
+            self.answered.insert(made.id.to_string());
+        }
+        if counts {
+            self.purged
+                .retain(|who| !order.spared.contains(&name(PEOPLE[*who])));
+        }
+    }
+
+    /// Changes the order as the refusal asks. Fails the test if it is one that must not come.
+    fn answer(&mut self, order: &mut Order, error: &BackupError) -> bool {
+        let why = error.to_string();
+        self.told.push(format!("refused: {why}"));
+        let asked = self
+            .has_served
+            .iter()
+            .find(|(id, _)| why.starts_with(&format!("cluster {id} is related")));
+        if let Some((id, counts)) = asked {
+            let is_stored = self.answered.contains(id) && !self.is_side_by_side;
+            assert!(
+                !is_stored && order.relatives.insert(id.clone(), *counts).is_none(),
+                "{}",
+                self.told.join("\n")
+            );
+            return true;
+        }
+        // An earlier moment comes from a node's directory here, which needs this word.
+        if let Some((_, rest)) = why.split_once("was replaced, and ") {
+            return order.running.insert(rest.split(' ').next().unwrap().to_owned());
+        }
+        // One line of clusters cannot disagree with itself.
+        assert!(
+            self.is_side_by_side && why.contains("spare"),
+            "{}",
+            self.told.join("\n")
+        );
+        let names = why
+            .lines()
+            .filter_map(|line| line.strip_prefix("--spare: ")?.split(' ').next());
+        let before = order.spared.len();
+        order.spared.extend(names.map(str::to_owned));
+        order.spared.len() > before
+    }
+
+    /// Compares a new cluster with the last one that has served.
+    fn judge(&self, before: &[(Stage, bool)], after: &[(Stage, bool)]) {
+        for (who, (before, after)) in before.iter().zip(after).enumerate() {
+            let group = || (0..PEOPLE.len()).filter(|other| self.groups[*other] == self.groups[who]);
+            let wrong = if after.0 != Stage::Active && !group().any(|one| self.erased.contains(&one)) {
+                "is erased, although no one has asked for that"
+            } else if self.is_side_by_side {
+                if self.purged.contains(&who) && group().count() == 1 && after.0 != Stage::Gone {
+                    "is back"
+                } else {
+                    continue;
+                }
+            } else if after.0 < before.0 {
+                "is back"
+            } else if before.1 && !after.1 && after.0 != Stage::Gone {
+                "has lost a hold"
+            } else if group().count() == 1 && before != after {
+                "has another fate"
+            } else {
+                continue;
+            };
+            panic!(
+                "{} {wrong}: {before:?}, then {after:?}\n{}",
+                PEOPLE[who],
+                self.told.join("\n")
+            );
+        }
+    }
+
+    /// Returns the number of restores that were judged.
+    async fn live(&mut self, mut live: State) -> usize {
+        let mut judged = 0;
+        for _ in 0..6 {
+            self.serve(&live, true).await;
+            let (purpose, counts) = match self.below(8) {
+                0 => (Some(Purpose::Copy), false),
+                1 => (None, false),
+                2 | 3 => (None, true),
+                _ => (Some(Purpose::Replace), true),
+            };
+            let Some(made) = Box::pin(self.restore(&live, purpose, counts)).await else {
+                break;
+            };
+            if counts || !self.is_side_by_side {
+                self.judge(&live.fates().await, &made.fates().await);
+                judged += 1;
+            }
+            self.serve(&made, counts).await;
+            if counts {
+                let old = std::mem::replace(&mut live, made);
+                if self.is_side_by_side {
+                    self.serve(&old, true).await;
+                }
+            }
+        }
+        judged
+    }
+}
+
+#[tokio::test]
+async fn no_history_of_restores_brings_anyone_back_or_erases_anyone_else() {
+    let mut site = Site::with(&PEOPLE).await;
+    let first = site.copy().await;
+    site.cluster.stop(1).await;
+    let count = std::env::var("HOLDFAST_HISTORIES").map_or(120, |count| count.parse().unwrap());
+    let mut judged = 0;
+    for seed in 0..count {
+        let folder = tempfile::tempdir().unwrap();
+        let place = folder.path().join("first");
+        let mut history = History {
+            random: SplitMix64::new(seed),
+            folder,
+            now: Ahead(0).now(),
+            is_side_by_side: seed % 3 == 0,
+            told: vec![format!("seed {seed}")],
+            moments: Vec::new(),
+            has_served: [(site.id.to_string(), true)].into(),
+            answered: BTreeSet::new(),
+            places: BTreeSet::new(),
+            groups: (0..PEOPLE.len()).collect(),
+            erased: BTreeSet::new(),
+            purged: BTreeSet::new(),
+        };
+        judged += Box::pin(history.live(State {
+            id: site.id,
+            disk: first.disk(),
+            place,
+        }))
+        .await;
+    }
+    assert!(judged as u64 > count * 5, "only {judged} restores were judged");
+}
