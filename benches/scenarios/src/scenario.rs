@@ -19,7 +19,7 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 11] = [
+const BUILT_IN: [(&str, &str); 12] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -29,6 +29,7 @@ const BUILT_IN: [(&str, &str); 11] = [
     ("privacy", include_str!("../scenarios/privacy.toml")),
     ("move", include_str!("../scenarios/move.toml")),
     ("regions", include_str!("../scenarios/regions.toml")),
+    ("restore", include_str!("../scenarios/restore.toml")),
     ("undo", include_str!("../scenarios/undo.toml")),
     ("ycsb", include_str!("../scenarios/ycsb.toml")),
 ];
@@ -249,7 +250,10 @@ impl Part {
             self.accounts > 0 && self.rounds > 0 && self.warm_up_seconds > 0,
             "`accounts`, `rounds` and `warm_up_seconds` must be at least 1"
         );
-        ensure!([1, 3].contains(&self.tuning.nodes), "`nodes` must be 1 or 3");
+        ensure!(
+            [1, 3, 5].contains(&self.tuning.nodes),
+            "`nodes` must be 1, 3 or 5"
+        );
         let is_holdfast = |store: &&dyn System| store.name() == stores::holdfast::Holdfast.name();
         ensure!(
             !self.needs_regions() || self.stores.iter().all(is_holdfast),

@@ -18,6 +18,7 @@ mod purge;
 mod replicas;
 mod rest;
 mod short_timeout;
+mod starve;
 mod strain;
 mod timed;
 mod undo;
@@ -80,6 +81,9 @@ pub(crate) enum Step {
     Pause { ms: u64 },
     /// Waits until this share of the surrounding load is over.
     Wait { until: f64 },
+    /// Lets all nodes run for only this long in each tenth of a second, until this share of the
+    /// surrounding load is over.
+    Starve { run_us: u64, until: f64 },
     /// Ends nodes with `kill -9`.
     Kill { nodes: Nodes },
     /// Asks nodes to stop, one after the other, and waits until they have.
@@ -244,7 +248,7 @@ impl Step {
             let is_a_name = folder.file_name() == Some(folder.as_os_str());
             ensure!(is_a_name, "`folder` must be a name without a slash");
         }
-        if let Step::Wait { until } = self {
+        if let Step::Wait { until } | Step::Starve { until, .. } = self {
             ensure!(
                 (0.0..1.0).contains(until),
                 "`until` must be at least 0, and less than 1"
@@ -359,6 +363,7 @@ impl<'a> Turn<'a> {
             Step::Repeat { times, steps } => (0..*times).try_for_each(|_| self.take_all(steps))?,
             Step::Pause { ms } => sleep(Duration::from_millis(*ms)),
             Step::Wait { until } => self.wait(*until)?,
+            Step::Starve { run_us, until } => self.starve(Duration::from_micros(*run_us), *until)?,
             Step::Kill { nodes } => {
                 for id in self.cluster.ids(*nodes)? {
                     self.cluster.kill(id)?;
@@ -382,12 +387,7 @@ impl<'a> Turn<'a> {
                     self.slow_disk()?.limit(id, *reads_per_second)?;
                 }
             }
-            Step::Uncache {} => {
-                for id in self.cluster.ids(Nodes::All)? {
-                    self.slow_disk()?
-                        .uncache(id, &self.cluster.site.node(id).data_dir())?;
-                }
-            }
+            Step::Uncache {} => self.uncache()?,
             Step::Join {} => self.join()?,
             Step::Replica { region, row } => self.add_replica(*region, row.as_deref())?,
             Step::Bandwidth { kbit_per_second } => self.cluster.site.network()?.limit(*kbit_per_second)?,
@@ -412,6 +412,14 @@ impl<'a> Turn<'a> {
             .load_began
             .context("`wait` belongs in the `during` of a load")?;
         sleep(self.part.length().mul_f64(until).saturating_sub(began.elapsed()));
+        Ok(())
+    }
+
+    fn uncache(&self) -> Result<()> {
+        for id in self.cluster.ids(Nodes::All)? {
+            self.slow_disk()?
+                .uncache(id, &self.cluster.site.node(id).data_dir())?;
+        }
         Ok(())
     }
 

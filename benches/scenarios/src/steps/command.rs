@@ -25,6 +25,8 @@ pub(crate) struct Call {
     pub(super) command: String,
     /// Repeat the command until its output contains this text.
     pub(super) until: Option<String>,
+    /// It must fail, and say this.
+    pub(super) refusal: Option<String>,
     /// The file or folder that it writes.
     pub(super) writes: Option<PathBuf>,
 }
@@ -57,6 +59,16 @@ impl Turn<'_> {
 
 impl Call {
     fn run(&self, site: &Site) -> Result<Ended> {
+        if let Some(refusal) = &self.refusal {
+            return match run(site, &self.command, &|| false) {
+                Ok(_) => bail!("`holdfast {}` was not refused", self.command),
+                Err(error) if error.to_string().contains(refusal) => Ok(Ended {
+                    output: error.to_string(),
+                    peak_memory_bytes: None,
+                }),
+                Err(error) => Err(error),
+            };
+        }
         let began = Instant::now();
         loop {
             let ended = run(site, &self.command, &|| false)?;

@@ -28,6 +28,8 @@ pub(crate) enum Change {
     Password,
     /// It consents, and so gets a purpose key.
     Consent,
+    /// It is restricted.
+    Restrict,
     /// It is purged.
     Purge,
 }
@@ -77,6 +79,14 @@ async fn call(client: &Client, change: Change, name: String) -> Result<(), Clien
                 ..Default::default()
             };
             client.record_consent(request, &options).await.map(drop)
+        }
+        Change::Restrict => {
+            let request = v1::AddRestrictionRequest {
+                name,
+                code: "fraud".into(),
+                ..Default::default()
+            };
+            client.add_restriction(request, &options).await.map(drop)
         }
         Change::Purge => client.purge_account(purge(name), &options).await.map(drop),
     }
