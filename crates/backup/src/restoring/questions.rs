@@ -193,7 +193,7 @@ impl<'o> Asked<'o> {
                 originals.extend(stages.ancestors.iter().chain(&self.kin.joined).cloned());
                 self.decisions.push(json!({ "copy": own }));
             }
-            Purpose::Replace => Box::pin(self.find_replaced(&stages, &originals, &answers)).await?,
+            Purpose::Replace => Box::pin(self.find_replaced(&stages, &originals, &answers, later)).await?,
         }
         self.copy_of = originals.into_iter().collect();
         if let Some(name) = &self.order.new_place {
@@ -216,6 +216,7 @@ impl<'o> Asked<'o> {
         stages: &Stages,
         originals: &BTreeSet<String>,
         answers: &BTreeMap<String, bool>,
+        later: &Later,
     ) -> Result<(), BackupError> {
         for head in &self.kin.heads {
             let home = self.generations.home(head).await?;
@@ -224,7 +225,16 @@ impl<'o> Asked<'o> {
                 self.replaces.insert(head.clone(), home);
             }
         }
-        for old in stages.ancestors.iter().filter(|_| originals.is_empty()) {
+        // A restore without a purpose may have taken over from one of these.
+        let is_replacement =
+            |id: &&String| self.generations.descent(id).is_some() && self.generations.originals(id).is_none();
+        let replacements = later.related.iter().filter(is_replacement);
+        for old in stages
+            .ancestors
+            .iter()
+            .chain(replacements)
+            .filter(|_| originals.is_empty())
+        {
             if self.generations.has_no_successor(old)
                 && answers.get(old) != Some(&false)
                 && let Some(home) = self.generations.home(old).await?
