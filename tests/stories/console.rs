@@ -125,7 +125,7 @@ async fn a_browser_shows_callers_realms_and_events() {
     let url = format!("http://{}/", cluster.metrics_address(1));
     let expected = [
         ("callers", "&lt;b&gt;nightly&lt;/b&gt;"),
-        ("callers", ">stopped<"),
+        ("callers", ">stopped 20"),
         ("realms", "default</td><td class=\"number\">1<"),
         ("realms", "% of 1 B<"),
         ("events", "The alarm SHARE_NEARLY_USED was raised"),
