@@ -53,6 +53,7 @@ static SPECIAL: &[(&str, Special)] = &[
     ("holdfast access set", NotRun("needs certificates; see tests/stories/access.rs")),
     ("holdfast cert revoke", NotRun("needs certificates; see tests/stories/access.rs")),
     ("holdfast backup", NotRun("the bucket is an example; see tests/stories/backup.rs")),
+    ("cat plan.txt", NotRun("needs a backup; see tests/stories/backup/generations.rs")),
     ("holdfast bench", NotRun("takes long; see tests/stories/bench.rs")),
     ("grpcurl ", NotRun("is rarely installed; see tests/stories/reflection.rs")),
     ("python3 -m venv", NotRun("is for the login service; see tests/stories/clients/login_service.rs")),
