@@ -283,7 +283,7 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
             other.moved.restrictions.insert(one.code.clone());
             survivor.restrictions.push(one.clone());
         }
-        // Whoever has set it has meant the person who held both accounts.
+        // A restriction that was set during the merge applies to both accounts.
         if goes_back || is_set_anew {
             restriction::extend(&mut account, one);
         }

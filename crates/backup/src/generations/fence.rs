@@ -51,7 +51,7 @@ impl Old {
                 self.cluster_id
             ),
             format!(
-                "let that one end, or continue it with that cluster.id; if it was given up, run {}",
+                "wait for the other restore, or continue it with its cluster.id; if it was given up, run {}",
                 self.lift_command()
             ),
         )
@@ -76,7 +76,7 @@ impl Old {
     }
 }
 
-/// The clusters that one restore replaces.
+/// A restore sets this fence to stop the writes of the clusters that it replaces.
 pub(crate) struct Fence {
     new_id: String,
     keys: Keys,

@@ -63,7 +63,7 @@ impl Life {
     async fn of(place: &Place, cluster_id: &str) -> Result<Option<Self>, BackupError> {
         let end = match Ledger::new(place, cluster_id).end().await {
             Err(error) if error.is_outage() => return Err(error),
-            // Whoever needs that ledger reports it.
+            // The restore reports a damaged ledger when it reads the erasures.
             read => read.ok().flatten(),
         };
         let written = match &end {

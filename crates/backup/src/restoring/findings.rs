@@ -159,8 +159,8 @@ struct Compared<'t> {
     spares: &'t Spares,
     realm: &'t SharedRealm,
     restored: Account,
-    /// The account whose rows have changed, if the new cluster has merged it into that one. A
-    /// successor from before the merge has had both.
+    /// The changed account, if the restored state has merged it into `restored`. A successor that
+    /// began before the merge kept the two accounts apart.
     merged: Option<AccountId>,
     /// The same account in the end, or the one that has taken it over.
     last: Account,

@@ -304,7 +304,7 @@ impl<'o> Asked<'o> {
                         "this node's state is not the newest: cluster {cluster_id} was replaced, and {newest} is the \
                          newest generation"
                     ),
-                    format!("recover or restore that one; --fence {newest} gives up its writes, and takes this state"),
+                    format!("recover or restore cluster {newest}; to use this node and lose the later writes, add --fence {newest}"),
                 ))
             }
             _ => Ok(()),

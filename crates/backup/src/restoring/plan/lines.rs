@@ -166,7 +166,7 @@ fn line(trail: &Trail, family: Family, (key, value): &Row, now: Millis) -> Resul
                 // The archived log may lack the last one.
                 let mut all = trail.authors(&realm.value, &account.id, &Subject::Undeletion)?;
                 all.retain(|one| one.time == time);
-                // Whoever takes back their own deletion leaves nothing to decide.
+                // If an actor undid its own deletion, the operator has nothing to spare.
                 if !all.is_empty() && trail.aside(&realm.value, &account.id)?.undone.is_none() {
                     what = KEPT.to_owned();
                 }
@@ -202,7 +202,7 @@ fn in_force(
     if let Some(code) = subject.strip_prefix("/lift/") {
         let (last, lifted) = (restrictions()?, trail.aside(&realm.value, id)?.lifted);
         let lifters = trail.authors(&realm.value, id, &Subject::Lift(code))?;
-        // Whoever takes back their own restriction leaves nothing to decide.
+        // If an actor lifted its own restriction, the operator has nothing to spare.
         let is_of_other = |one: &Restriction| lifters.iter().any(|lifter| lifter.actor != one.actor);
         let is_gone = |one: &Restriction| stands(one, code) && !lasts_as_long(&last, one);
         return Ok(lifted

@@ -16,7 +16,7 @@ use crate::terminal::output;
 
 /// Let a cluster take writes again that was replaced by mistake.
 ///
-/// Its replacement then counts as a copy for tests, so stop that one first. The command also ends
+/// Stop the replacement first, because it then counts as a copy for tests. The command also ends
 /// the claim of a restore that was given up.
 #[derive(Debug, Args)]
 pub(crate) struct LiftFence {
