@@ -25,6 +25,9 @@ pub(super) enum Fate {
     LoseAnswer,
     /// The same before the last byte of the answer's body.
     CutAnswer,
+    /// The bucket takes an upload only if it lacks the file. Otherwise the proxy refuses it, as a
+    /// retention policy does.
+    Retain,
     /// fake-gcs-server answers an upload. It takes those of the XML API only with a signed URL, and
     /// answers without the headers that Google sends. The proxy adds both.
     GoogleUpload,
@@ -81,11 +84,13 @@ async fn serve(client: TcpStream, bucket: SocketAddr, rule: Arc<Mutex<Rule>>) ->
     let answer = match fate {
         Fate::Hang => return client.read_u8().await.map(drop),
         Fate::Break => return Ok(()),
-        Fate::Refuse(status, code) => {
-            let body = format!("<Error><Code>{code}</Code></Error>");
-            let length = body.len();
-            format!("HTTP/1.1 {status} No\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")
-                .into()
+        Fate::Refuse(status, code) => refusal(status, code),
+        Fate::Retain => {
+            let head = format!("{}\r\nif-none-match: *", head.trim_end());
+            match forward(bucket, &head, &body).await? {
+                answer if answer.starts_with(b"HTTP/1.1 412") => refusal(403, "RetentionPolicyNotMet"),
+                answer => answer,
+            }
         }
         Fate::GoogleUpload => {
             let signed = head.replacen(" HTTP/", "?X-Goog-Algorithm=none HTTP/", 1);
@@ -102,6 +107,12 @@ async fn serve(client: TcpStream, bucket: SocketAddr, rule: Arc<Mutex<Rule>>) ->
         _ => answer.len(),
     };
     client.write_all(&answer[..sent]).await
+}
+
+fn refusal(status: u16, code: &str) -> Vec<u8> {
+    let body = format!("<Error><Code>{code}</Code></Error>");
+    let length = body.len();
+    format!("HTTP/1.1 {status} No\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}").into()
 }
 
 async fn forward(bucket: SocketAddr, head: &str, body: &[u8]) -> io::Result<Vec<u8>> {

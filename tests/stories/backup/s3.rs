@@ -248,16 +248,19 @@ async fn buckets_may_be_locked_cold_basic_or_forbidden() {
     );
 }
 
-/// Lets each file be written once, and none be deleted, as a retention policy does.
+/// Lets each file be written once, and none be deleted, as a retention policy does. The first
+/// upload of each file fails, which must not count as its writing.
 fn lock(proxy: &Proxy, has_conditions: bool) {
-    let mut written = BTreeSet::new();
+    let mut tried = BTreeSet::new();
     proxy.decide(move |head| {
         let mut words = head.split(' ');
         let (method, path) = (words.next().unwrap(), words.next().unwrap());
         let is_conditional = head.to_lowercase().contains("if-none-match");
         match method {
             "PUT" if is_conditional && !has_conditions => Fate::Refuse(501, "NotImplemented"),
-            "PUT" if written.insert(path.to_owned()) || is_conditional => Fate::Pass,
+            "PUT" if is_conditional => Fate::Pass,
+            "PUT" if tried.insert(path.to_owned()) => Fate::Refuse(500, "InternalError"),
+            "PUT" => Fate::Retain,
             "GET" | "HEAD" => Fate::Pass,
             _ => Fate::Refuse(403, "RetentionPolicyNotMet"),
         }
