@@ -1,6 +1,7 @@
 //! A folder, which is often a mount of another machine's disk.
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::fs::{File, Metadata};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,8 @@ use std::{fs, io};
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
+use rustix::fs::{Dir, Mode, OFlags, openat};
+use rustix::io::Errno;
 
 use super::Opened;
 use super::real::{Medium, causes, describe};
@@ -69,32 +72,23 @@ impl Folder {
         let (folder, directory) = (self.path.clone(), self.path.join(directory));
         blocking(move || {
             let model = fs::metadata(folder)?;
-            let files = fs::read_dir(&directory)?.map(|file| Ok(file?.path()));
-            for path in files.chain([io::Result::Ok(directory.clone())]) {
-                let path = path?;
-                // The nodes can write here, so a link must not lead root elsewhere. A part of a
-                // file may have got its final name by now.
-                let Some(found) = fs::symlink_metadata(&path)
-                    .ok()
-                    .filter(|found| !found.is_symlink())
-                else {
-                    continue;
-                };
-                // Only root can give a file away, and some mounts have no owners. Then the
-                // permissions must do.
-                if (found.uid(), found.gid()) != (model.uid(), model.gid()) {
-                    drop(
-                        chown(&path, Some(model.uid()), Some(model.gid()))
-                            .or_else(|_| chown(&path, None, Some(model.gid()))),
-                    );
-                    let readable = model.mode() & if found.is_dir() { 0o055 } else { 0o044 };
-                    drop(fs::set_permissions(
-                        &path,
-                        fs::Permissions::from_mode(found.mode() | readable),
-                    ));
+            // The nodes can write here, so a link must not lead root elsewhere. Only what is open
+            // is changed, because a name may become a link at any moment.
+            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            let directory = File::from(rustix::fs::open(&directory, flags, Mode::empty())?);
+            for entry in Dir::read_from(&directory)? {
+                match openat(&directory, entry?.file_name(), flags, Mode::empty()) {
+                    Ok(file) => share_if(
+                        &File::from(file),
+                        |found| found.is_file() && found.nlink() == 1,
+                        &model,
+                    )?,
+                    // A part that has got its final name by now, a link, or another user's file.
+                    Err(Errno::NOENT | Errno::LOOP | Errno::ACCESS) => {}
+                    Err(error) => return Err(error.into()),
                 }
             }
-            Ok(())
+            share_if(&directory, Metadata::is_dir, &model)
         })
         .await
     }
@@ -124,6 +118,22 @@ impl Folder {
     }
 }
 
+/// Gives a file of the expected kind the owner and the readers of `model`.
+fn share_if(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
+    let found = file.metadata()?;
+    if is_expected(&found) && (found.uid(), found.gid()) != (model.uid(), model.gid()) {
+        // Only root can give a file away, and some mounts have no owners. Then the permissions
+        // must do.
+        drop(
+            fchown(file, Some(model.uid()), Some(model.gid()))
+                .or_else(|_| fchown(file, None, Some(model.gid()))),
+        );
+        let readable = model.mode() & if found.is_dir() { 0o055 } else { 0o044 };
+        drop(file.set_permissions(fs::Permissions::from_mode(found.mode() | readable)));
+    }
+    Ok(())
+}
+
 /// What the failure of a request to a folder means.
 pub(super) fn explain(error: &(dyn std::error::Error + 'static)) -> StoreError {
     let mut kinds = causes(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
@@ -144,6 +154,8 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Res
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{chown, symlink};
+
     use super::*;
 
     #[tokio::test]
@@ -157,5 +169,33 @@ mod tests {
         assert!(lost.to_string().contains("mount it again"), "{lost}");
         fs::create_dir(directory.path().join("monday")).unwrap();
         mounted.check().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn sharing_changes_nothing_that_a_link_leads_to() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for name in ["place/one", "outside"] {
+            fs::create_dir_all(path(name)).unwrap();
+        }
+        for name in ["place/one/own", "outside/soft", "outside/hard"] {
+            fs::write(path(name), "").unwrap();
+        }
+        symlink(path("outside/soft"), path("place/one/soft")).unwrap();
+        fs::hard_link(path("outside/hard"), path("place/one/hard")).unwrap();
+        symlink(path("outside"), path("place/two")).unwrap();
+        let owner = |name: &str| fs::metadata(path(name)).unwrap().uid();
+        // Only root can give the folder to the nodes.
+        let own = owner("place");
+        let nodes = chown(path("place"), Some(4711), None).map_or(own, |()| 4711);
+        let folder = Folder {
+            path: path("place"),
+            device: 0,
+        };
+
+        folder.share("one").await.unwrap();
+        folder.share("two").await.unwrap_err();
+        assert_eq!(["place/one", "place/one/own"].map(owner), [nodes; 2]);
+        assert_eq!(["outside", "outside/soft", "outside/hard"].map(owner), [own; 3]);
     }
 }
