@@ -20,6 +20,9 @@ pub(crate) const TRACESTATE: &str = "tracestate";
 /// nothing. Its "sampled" flag then means nothing, and its span does not exist.
 const UNDECIDED: &str = "holdfast=undecided";
 
+/// A `traceparent` of version 00: the version, the trace id, the parent and the flags.
+const SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
+
 /// The flag "sampled": the trace is exported.
 const SAMPLED: u8 = 0b01;
 /// The flags that are passed on with the trace id: "sampled", and "random trace id" (Trace Context
@@ -101,18 +104,18 @@ impl TraceContext {
     /// Reads version 00. Of later versions, it reads the part that version 00 has. Also returns the
     /// caller's span.
     fn parse(text: &str) -> Option<(Self, u64)> {
-        let mut parts = text.split('-');
-        let (version, trace_id, parent, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-        let hex = |text: &str, len: usize| {
-            text.len() == len
-                && text
-                    .bytes()
-                    .all(|b| b.is_ascii_digit() || matches!(b, b'a'..=b'f'))
+        let (known, rest) = text.split_at_checked(SHAPE.len())?;
+        let fits = |(byte, shape): (u8, u8)| match shape {
+            b'-' => byte == b'-',
+            _ => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
         };
-        let known = hex(version, 2) && version != "ff" && (version != "00" || parts.next().is_none());
-        let shaped = hex(trace_id, 32) && hex(parent, 16) && hex(flags, 2);
+        if !known.bytes().zip(SHAPE.bytes()).all(fits) {
+            return None;
+        }
+        let (version, trace_id, parent, flags) = (&known[..2], &known[3..35], &known[36..52], &known[53..]);
+        let has_ended = rest.is_empty() || (version != "00" && rest.starts_with('-'));
         let set = |text: &str| text.bytes().any(|b| b != b'0');
-        if !(known && shaped && set(trace_id) && set(parent)) {
+        if !(version != "ff" && has_ended && set(trace_id) && set(parent)) {
             return None;
         }
         let flags = u8::from_str_radix(flags, 16).ok()? & FLAGS;
@@ -143,8 +146,16 @@ impl TraceContext {
         }
     }
 
+    /// Each call makes one, and `format!` would take several times as long.
     fn header(&self, parent: u64, flags: u8) -> String {
-        format!("00-{}-{parent:016x}-{flags:02x}", self.trace_id)
+        let mut header = String::with_capacity(SHAPE.len());
+        header.extend(["00-", &self.trace_id]);
+        for (number, digits) in [(parent, 16), (flags.into(), 2)] {
+            header.push('-');
+            let digit = |at: u32| char::from_digit((number >> (4 * at)) as u32 % 16, 16);
+            header.extend((0..digits).rev().filter_map(digit));
+        }
+        header
     }
 }
 
@@ -170,6 +181,9 @@ mod tests {
         assert_eq!(trace.trace_id, "4bf92f3577b34da6a3ce929d0e0e4736");
         let next = trace.to_next_node(None);
         assert_ne!(next, GIVEN);
+        assert_eq!(trace.header(PARENT, SAMPLED), GIVEN);
+        let later_version = format!("01{}-more", &GIVEN[2..]);
+        assert_eq!(TraceContext::of_forwarded(&later_version, false), trace);
         assert_eq!(TraceContext::of_forwarded(&next, false), trace);
         for (flags, kept) in [("00", "00"), ("02", "02"), ("03", "03"), ("ff", "03")] {
             let given = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");
@@ -187,6 +201,9 @@ mod tests {
             "00-4BF92F3577B34DA6A3CE929D0E0E4736-00f067aa0ba902b7-01",
             "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-extra",
             "ff-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
+            "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-011",
+            "00-4bf92f3577b34da6a3ce929d0e0e473-600f067aa0ba902b7-01",
+            "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0é",
         ] {
             assert_eq!(TraceContext::parse(bad), None, "{bad:?}");
             assert_eq!(TraceContext::of_forwarded(bad, true).trace_id.len(), 32);
