@@ -262,6 +262,11 @@ impl Generations {
         standing.filter(|one| Some(&one.cluster_id) != self.new_id.as_ref())
     }
 
+    /// The replacements whose fences stand.
+    fn fences(&self) -> impl Iterator<Item = &Descent> {
+        self.members.keys().filter_map(|old| self.successor(old))
+    }
+
     /// Whether no fence stands for this cluster, or may do so.
     pub(crate) fn has_no_successor(&self, cluster_id: &str) -> bool {
         let doubt = self.members.get(cluster_id).and_then(|one| one.last()?.doubt());
@@ -270,16 +275,14 @@ impl Generations {
 
     /// What a cluster was made from, as far as a proven file says.
     pub(crate) fn descent(&self, cluster_id: &str) -> Option<&Descent> {
-        let mut fences = self.members.keys().filter_map(|old| self.successor(old));
         let own = self.members.get(cluster_id).and_then(|one| one.origin.proven());
-        own.or_else(|| fences.find(|one| one.cluster_id == cluster_id))
+        own.or_else(|| self.fences().find(|one| one.cluster_id == cluster_id))
     }
 
     /// Whether a restore with a purpose has made this cluster, replaced it, or asked about it.
     pub(crate) fn mentions(&self, cluster_id: &str) -> bool {
-        let fences = self.members.keys().filter_map(|old| self.successor(old));
         let origins = self.members.values().filter_map(|one| one.origin.proven());
-        fences.chain(origins).any(|one| {
+        self.fences().chain(origins).any(|one| {
             one.cluster_id == cluster_id
                 || one.replaces.contains_key(cluster_id)
                 || one.relatives.contains_key(cluster_id)
@@ -295,8 +298,7 @@ impl Generations {
     /// The clusters that this one is a copy of, if it is one. A lifted fence leaves a copy.
     pub(crate) fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
         let is_lifted = |one: &&Member| one.lifted().any(|(id, _)| id == cluster_id);
-        let mut fences = self.members.keys().filter_map(|old| self.successor(old));
-        if fences.any(|one| one.cluster_id == cluster_id) {
+        if self.fences().any(|one| one.cluster_id == cluster_id) {
             return None;
         }
         let lifted = self.members.iter().filter(|(_, member)| is_lifted(member));

@@ -134,6 +134,13 @@ pub struct Restriction {
     pub case_reference: String,
 }
 
+impl Restriction {
+    /// Whether it has not ended by itself at this time.
+    pub fn stands_at(&self, time: Millis) -> bool {
+        self.expire_time.is_none_or(|end| end > time)
+    }
+}
+
 /// A case for which the data of an account must be kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LegalHold {

@@ -136,7 +136,7 @@ fn present<'a, V: View>(
     // The source may keep a ban that is over. It would come and go with each copy.
     after
         .restrictions
-        .retain(|one| one.expire_time.is_none_or(|end| end > draft.ctx.log_clock));
+        .retain(|one| one.stands_at(draft.ctx.log_clock));
     if let Some(found) = found {
         keep_history(found, &mut after, &wanted);
     }

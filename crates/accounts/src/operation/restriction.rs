@@ -79,7 +79,7 @@ pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result
         }));
     }
     let mut after = before.clone();
-    let stands = |restriction: &Restriction| restriction.expire_time.is_none_or(|end| end > sure_time);
+    let stands = |restriction: &Restriction| restriction.stands_at(sure_time);
     after.restrictions.retain(stands);
     reached!("account.restriction-ended");
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))

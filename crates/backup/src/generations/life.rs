@@ -1,7 +1,7 @@
 //! Whether a cluster still runs, as far as its place shows. Its leader writes the end of the ledger
 //! regularly. All times are those of the place, because the operator's clock may be wrong.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_types::Millis;
@@ -95,11 +95,12 @@ impl Life {
 
     /// The same for each cluster with a ledger.
     pub(super) async fn all(places: &[Place]) -> Result<BTreeMap<String, Self>, BackupError> {
-        let mut all = BTreeMap::new();
+        let (mut ids, mut all) = (BTreeSet::new(), BTreeMap::new());
         for place in places {
-            for id in place.named(ledger::DIRECTORY).await? {
-                all.extend(Life::find(places, &id).await?.map(|life| (id, life)));
-            }
+            ids.extend(place.named(ledger::DIRECTORY).await?);
+        }
+        for id in ids {
+            all.extend(Life::find(places, &id).await?.map(|life| (id, life)));
         }
         Ok(all)
     }

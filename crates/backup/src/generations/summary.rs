@@ -67,8 +67,8 @@ impl Generations {
     }
 
     pub(super) fn role(&self, cluster_id: &str, lacks_purpose: bool) -> Role {
-        let fences = self.members.keys().filter_map(|old| self.successor(old));
-        let tests: BTreeSet<_> = fences
+        let tests: BTreeSet<_> = self
+            .fences()
             .flat_map(|one| &one.relatives)
             .filter(|(_, counts)| !**counts)
             .collect();

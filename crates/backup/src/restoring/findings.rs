@@ -255,14 +255,13 @@ impl<'t> Compared<'t> {
     /// lifting that is spared leaves one in force.
     fn restrictions(&self, now: Millis) -> Result<Found, EngineError> {
         let (realm, restored) = (&self.realm.value, &self.restored.restrictions);
-        let is_in_force = |one: &Restriction| one.expire_time.is_none_or(|end| end > now);
         let (last, mut found) = (self.trail.restrictions(realm, &self.last)?, Vec::new());
         let mut name = |change, one: &Restriction, blamed| {
             found.push(self.finding(change, Some(Part::Restriction(one.clone())), blamed));
         };
         for new in last
             .iter()
-            .filter(|new| is_in_force(new) && !lasts_as_long(restored, new))
+            .filter(|new| new.stands_at(now) && !lasts_as_long(restored, new))
         {
             name(
                 Change::Restricted,
@@ -274,7 +273,7 @@ impl<'t> Compared<'t> {
             let lifted = self.trail.aside(realm, id)?.lifted;
             for old in lifted
                 .iter()
-                .filter(|old| is_in_force(old) && !lasts_as_long(&last, old))
+                .filter(|old| old.stands_at(now) && !lasts_as_long(&last, old))
             {
                 let lifting = self.authors(&[Subject::Lift(&old.code)])?;
                 if lasts_as_long(restored, old) {

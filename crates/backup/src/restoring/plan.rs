@@ -245,11 +245,7 @@ impl Asked<'_> {
             writeln!(out, "{verb} {line}").map_err(local)
         };
         let limits = Box::pin(self.each_line(around, write)).await?;
-        let end = format!(
-            "nothing is known of changes after {}",
-            time_text(limits.known_until)
-        );
-        for why in limits.unknown.iter().chain([&end]) {
+        for why in limits.unknown.iter().chain([&limits.end()]) {
             writeln!(out, "# {}", why.replace('\n', " ")).map_err(local)?;
         }
         out.flush().map_err(local)?;

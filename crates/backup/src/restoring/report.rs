@@ -6,7 +6,7 @@ use holdfast_consensus::LogPosition;
 use holdfast_types::Millis;
 
 use super::{Change, Outcome};
-use crate::{Descent, Repeated};
+use crate::{Descent, Repeated, time_text};
 
 /// What a restore has done.
 #[derive(Debug, Clone)]
@@ -62,6 +62,14 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// The sentence that says until when changes are known.
+    pub fn end(&self) -> String {
+        format!(
+            "nothing is known of changes after {}",
+            time_text(self.known_until)
+        )
+    }
+
     /// The numbers of findings with this outcome.
     pub fn with(&self, outcome: Outcome) -> BTreeMap<Change, u64> {
         let own = self.counts.iter().filter(|((one, _), _)| *one == outcome);

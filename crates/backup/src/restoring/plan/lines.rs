@@ -198,7 +198,7 @@ fn in_force(
 ) -> Result<Option<String>, EngineError> {
     let last = || trail.account(None, realm, id);
     let restrictions = || last()?.map_or(Ok(Vec::new()), |last| trail.restrictions(&realm.value, &last));
-    let stands = |one: &Restriction, code| one.code == code && one.expire_time.is_none_or(|end| end > now);
+    let stands = |one: &Restriction, code| one.code == code && one.stands_at(now);
     if let Some(code) = subject.strip_prefix("/lift/") {
         let (last, lifted) = (restrictions()?, trail.aside(&realm.value, id)?.lifted);
         let lifters = trail.authors(&realm.value, id, &Subject::Lift(code))?;

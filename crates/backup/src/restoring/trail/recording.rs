@@ -223,11 +223,10 @@ impl Trail {
             self.credit(&realm.value, id, &Subject::Restriction(&new.code), &restricting)?;
         }
         if let Some(by) = restricting.last().filter(|_| !touched.has_merge()) {
-            let is_in_force = |old: &&Restriction| old.expire_time.is_none_or(|end| end > by.time);
             for old in before
                 .iter()
                 .flatten()
-                .filter(is_in_force)
+                .filter(|old| old.stands_at(by.time))
                 .filter(|old| !after.contains(old))
             {
                 if !lasts_as_long(&after, old) {

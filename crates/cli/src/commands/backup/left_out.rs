@@ -115,11 +115,7 @@ impl LeftOut {
 
     /// Adds what is not known, and makes the file durable.
     pub(super) fn finish(&mut self, changes: &Changes) -> Result<(), BackupError> {
-        let end = format!(
-            "nothing is known of changes after {}",
-            time_text(changes.known_until)
-        );
-        for why in changes.unknown.iter().chain([&end]) {
+        for why in changes.unknown.iter().chain([&changes.end()]) {
             self.write(&json!({ "change": "unknown", "why": why }))?;
         }
         self.with_file(|file| file.flush().and_then(|()| file.get_ref().sync_all()))

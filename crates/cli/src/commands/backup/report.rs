@@ -100,7 +100,7 @@ fn changes(changes: &Changes, file: &str) -> (Value, String) {
         );
     }
     let known_until = time_text(changes.known_until);
-    let end = format!("nothing is known of changes after {known_until}");
+    let end = changes.end();
     let mut text = String::new();
     for (what, count) in [("repeated", repeated_count), ("spared", spared_count)] {
         if count > 0 {
