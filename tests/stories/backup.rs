@@ -12,6 +12,7 @@ pub(crate) mod moments;
 mod node;
 mod proxy;
 mod s3;
+mod sparing;
 
 use std::fs;
 use std::path::Path;

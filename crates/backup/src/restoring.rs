@@ -10,9 +10,10 @@
 //!
 //! The ledger has the later erasures. The archived log has the later restrictions and changes of
 //! credentials: `log` reads it, `trail` keeps what it did to each account, and `findings` compares
-//! that with the restored state.
+//! that with the restored state. `circle` leaves out the steps that the operator has spared.
 
 mod changes;
+mod circle;
 mod findings;
 mod log;
 mod old_place;
@@ -36,7 +37,6 @@ use holdfast_types::{Feature, ShardId};
 use self::changes::Reading;
 pub use self::findings::{Change, Finding, OUTDATED, Outcome, Part};
 pub use self::order::{Order, Origin, Purpose, RootKeyChoice, Scratch, Surroundings};
-use self::plan::Spares;
 pub use self::plan::Sparing;
 pub use self::questions::Asked;
 pub use self::report::{Changes, Erased, Report};
@@ -53,7 +53,6 @@ const SHARD: ShardId = ShardId(0);
 /// A restore that only its data can still stop.
 pub struct Restore<'o> {
     asked: Asked<'o>,
-    spares: Spares,
     fence: Option<Fence>,
 }
 
@@ -180,9 +179,8 @@ impl Restore<'_> {
     ) -> Result<Judged, BackupError> {
         let order = self.asked.order;
         let mut later = self.asked.ledgers(Known::All, &**view).await?;
-        self.spares.drop_undeletions(&**view, &mut later)?;
         let mut spared = order.spared.clone();
-        spared.extend(self.spares.erasures(view, &later, reading.trail(), around)?);
+        spared.extend(order.sparing.amend(view, reading.trail(), &mut later)?);
         let is_needed = self.asked.needs_secrets(&later) || !spared.is_empty();
         let judged = Judged {
             secrets: Secrets::of(&**view, order, is_needed).await?,
@@ -237,8 +235,7 @@ impl Restore<'_> {
         let erasing = self.erasing(&judged, around);
         let repeated = Box::pin(erasing.apply(&mut state)).await?;
         let repeats = order.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
-        let changes =
-            Box::pin(reading.finish(&mut state, repeats.then_some(&erasing), &self.spares, around)).await?;
+        let changes = Box::pin(reading.finish(&mut state, repeats.then_some(&erasing), around)).await?;
         let (amended, now) = (state.position(), erasing.now);
         drop(state);
         match copied.restored {

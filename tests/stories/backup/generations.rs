@@ -15,21 +15,21 @@ use tempfile::TempDir;
 use super::moments::state;
 
 /// A directory with the key, and with folders for backups.
-struct Site(TempDir);
+pub(super) struct Site(TempDir);
 
 impl Site {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let site = Site(tempfile::tempdir().unwrap());
         fs::write(site.path().join("key"), "ab".repeat(32)).unwrap();
         site
     }
 
-    fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         self.0.path()
     }
 
     /// A cluster that does not run yet, with its backups in this folder. Its file is `new.toml`.
-    fn lay_out(&self, folder: &str) -> Cluster {
+    pub(super) fn lay_out(&self, folder: &str) -> Cluster {
         let (place, key) = (self.path().join(folder), self.path().join("key"));
         fs::create_dir_all(&place).unwrap();
         let cluster = Cluster::lay_out(Options {
@@ -52,14 +52,14 @@ impl Site {
     }
 
     /// Runs `holdfast` with each of these lines.
-    async fn ok(&self, cluster: &Cluster, lines: &str) -> String {
+    pub(super) async fn ok(&self, cluster: &Cluster, lines: &str) -> String {
         let script: String = lines.lines().map(|line| format!("holdfast {line}\n")).collect();
         let output = self.shell(cluster, &script).await;
         assert_eq!(output.code, Some(0), "{lines}: {}", output.stderr);
         output.stdout
     }
 
-    async fn json(&self, cluster: &Cluster, words: &str) -> Value {
+    pub(super) async fn json(&self, cluster: &Cluster, words: &str) -> Value {
         self.ok(cluster, &format!("{words} --output json"))
             .await
             .parse()
@@ -78,7 +78,7 @@ impl Site {
     }
 
     /// Waits until the folder has the cluster's present state, and all its erasures.
-    async fn archived(&self, cluster: &Cluster, folder: &str) {
+    pub(super) async fn archived(&self, cluster: &Cluster, folder: &str) {
         self.ok(cluster, "cluster forget").await;
         let (index, _) = state(cluster).await;
         eventually("the present is archived", async || {
@@ -93,7 +93,7 @@ impl Site {
     }
 
     /// A cluster with these accounts. Each has a password.
-    async fn production(&self, folder: &str, accounts: &[&str]) -> Cluster {
+    pub(super) async fn production(&self, folder: &str, accounts: &[&str]) -> Cluster {
         let mut cluster = self.lay_out(folder);
         start(&mut cluster).await;
         for hash in ["AAAA", "BBBB"] {
@@ -135,7 +135,7 @@ impl Site {
     }
 
     /// For each account: its state, its restrictions, and `-` if it has no credential.
-    async fn fates(&self, cluster: &Cluster, accounts: &[&str]) -> Vec<String> {
+    pub(super) async fn fates(&self, cluster: &Cluster, accounts: &[&str]) -> Vec<String> {
         let mut all = Vec::new();
         for id in accounts {
             let found = self
@@ -156,7 +156,7 @@ impl Site {
         all
     }
 
-    async fn revoke(&self, cluster: &Cluster, id: &str, actor: &str) {
+    pub(super) async fn revoke(&self, cluster: &Cluster, id: &str, actor: &str) {
         let listed = self.json(cluster, &format!("credential list {id}")).await;
         let credential = listed["credentials"][0]["credential_id"].as_str().unwrap();
         self.ok(
@@ -195,7 +195,7 @@ impl Site {
     }
 }
 
-async fn start(cluster: &mut Cluster) {
+pub(super) async fn start(cluster: &mut Cluster) {
     cluster.spawn(1);
     cluster.leader().await;
 }
@@ -207,7 +207,7 @@ async fn alarm(cluster: &Cluster, text: &str) {
     .await;
 }
 
-async fn now() -> String {
+pub(super) async fn now() -> String {
     tokio::time::sleep(Duration::from_millis(5)).await;
     let now = prost_types::Timestamp::from(SystemTime::now());
     tokio::time::sleep(Duration::from_millis(5)).await;
@@ -424,12 +424,7 @@ async fn slips_are_refused_before_anything_is_written() {
     ];
     site.refuses(&second, &replace, 4, &said).await;
     fs::copy(b.config_path(1), site.path().join("new.toml")).unwrap();
-    let windows = plan
-        .replace(
-            "spare realms/default/accounts/bob",
-            "repeat realms/default/accounts/bob",
-        )
-        .replace('\n', "\r\n");
+    let windows = plan.replace('\n', "\r\n");
     fs::write(site.path().join("edited"), format!("\u{feff}{windows}")).unwrap();
     site.ok(&b, &format!("{replace} --with-plan edited")).await;
     site.is_fenced(&a, &b).await;
@@ -485,18 +480,10 @@ async fn wrong_plans_are_refused(site: &Site, a: &Cluster, b: &Cluster, replace:
         )
         .await;
     }
-    // Someone bans bob again after the operator has read the plan.
-    fs::write(site.path().join("edited"), &plan).unwrap();
+    // Someone bans bob again after the operator has read the plan, so that ban is not spared.
     site.ok(a, "account restrict bob fraud --case 7 --actor lee")
         .await;
     site.archived(a, "place").await;
-    site.refuses(
-        b,
-        &format!("{replace} --with-plan edited"),
-        2,
-        &["has changed since", "lee"],
-    )
-    .await;
     plan
 }
 
@@ -730,48 +717,4 @@ async fn a_ban_that_only_a_survivor_had_holds_in_later_restores() {
     .await;
     start(&mut c).await;
     assert_eq!(site.fates(&c, &["ann"]).await, ["suspended fraud"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_spared_actor_leaves_what_others_have_decided_and_nothing_of_its_own() {
-    const ALL: [&str; 5] = ["own", "again", "shortened", "extended", "twice"];
-    let site = Site::new();
-    let mut a = site.production("place", &ALL).await;
-    let moment = now().await;
-    let by_kim = "account delete again --actor kim\naccount delete twice --actor kim
-        account restrict shortened fraud --actor kim\naccount restrict extended fraud --for 1d --actor kim";
-    site.ok(&a, by_kim).await;
-    for words in [
-        "delete own",
-        "undelete own",
-        "undelete again",
-        "delete again",
-        "restrict shortened fraud --for 1s",
-        "restrict extended fraud",
-        "unrestrict extended fraud",
-        "undelete twice",
-        "delete twice",
-        "undelete twice",
-    ] {
-        site.ok(&a, &format!("account {words} --actor job7")).await;
-    }
-    site.archived(&a, "place").await;
-    a.kill(1);
-    let mut b = site.lay_out("place");
-    let restore = "backup restore place --config new.toml --replace --spare-by-actor job7 --reason mistake";
-    site.ok(&b, &format!("{restore} --to-time {moment}")).await;
-    start(&mut b).await;
-    let (deleted, banned) = ("pending_deletion", "suspended fraud");
-    assert_eq!(
-        site.fates(&b, &ALL).await,
-        ["active", deleted, banned, banned, deleted]
-    );
-    for (id, has_end) in [("shortened", false), ("extended", true)] {
-        let found = site.json(&b, &format!("account get {id}")).await;
-        assert_eq!(
-            found["account"]["restrictions"][0]["expire_time"].is_string(),
-            has_end,
-            "{found}"
-        );
-    }
 }

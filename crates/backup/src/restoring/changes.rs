@@ -12,7 +12,6 @@ use holdfast_storage::schema::ledger;
 use holdfast_types::{Millis, counted};
 
 use super::log::Log;
-use super::plan::Spares;
 use super::trail::Trail;
 use super::{Asked, Changes, Outcome, Surroundings, findings};
 use crate::BackupError;
@@ -97,7 +96,7 @@ impl<'a> Reading<'a> {
                 self.open(around).await?;
             }
             if let Some(trail) = &mut self.trail {
-                trail.fork = self.logs[at].fork;
+                (trail.log, trail.fork) = (at, self.logs[at].fork);
                 self.logs[at].read_into(trail, Moment::Newest).await?;
             }
         }
@@ -185,13 +184,13 @@ impl<'a> Reading<'a> {
         self,
         state: &mut Amending,
         erasing: Option<&Erasing<'_>>,
-        spares: &Spares,
+
         around: &mut dyn Surroundings,
     ) -> Result<Changes, BackupError> {
         let mut changes = self.limits().await?;
         if let Some(trail) = &self.trail {
             let (later, now, mut sealed) = (trail.view(), around.now(), 0);
-            for found in findings::all(trail, &*later, state.view(), spares, now) {
+            for found in findings::all(trail, &*later, state.view(), &self.asked.order.sparing, now) {
                 let found = found?;
                 sealed += u64::from(found.is_sealed);
                 for mut finding in found.findings {

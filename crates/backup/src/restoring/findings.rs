@@ -12,9 +12,10 @@ use holdfast_types::{
 };
 use serde::Serialize;
 
-use super::plan::Spares;
+use super::Sparing;
+use super::circle::Circle;
 use super::trail::{
-    Author, SharedRealm, Subject, Trail, distinct, has_same_secret, last_use, lasts_as_long, stays,
+    Author, Did, SharedRealm, Step, Trail, distinct, has_same_secret, last_use, lasts_as_long, stays,
 };
 
 /// The restriction of an account whose owner's new password or factor is lost.
@@ -127,7 +128,7 @@ pub(super) fn all<'t>(
     trail: &'t Trail,
     later: &'t dyn View,
     view: Arc<dyn View>,
-    spares: &'t Spares,
+    sparing: &'t Sparing,
     now: Millis,
 ) -> impl Iterator<Item = Result<Found, EngineError>> + 't {
     let rows = |family| {
@@ -137,8 +138,8 @@ pub(super) fn all<'t>(
     rows(Family::Account)
         .chain(rows(Family::Credential))
         .map(
-            move |(family, row)| match Compared::of(trail, spares, &view, &row?.0)? {
-                Some(compared) if family == Family::Account => compared.restrictions(now),
+            move |(family, row)| match Compared::of(trail, sparing, &view, &row?.0)? {
+                Some(compared) if family == Family::Account => compared.restrictions(&view, now),
                 Some(compared) => compared.credentials(&view),
                 None => Ok(Found::default()),
             },
@@ -153,10 +154,20 @@ struct Blamed {
     is_spared: bool,
 }
 
+impl Blamed {
+    /// `None` if no one is known.
+    fn of<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Option<Self> {
+        let steps = Vec::from_iter(steps);
+        let authors = distinct(steps.iter().flat_map(|step| step.authors.clone()).collect());
+        let is_spared = steps.iter().all(|step| step.is_spared);
+        (!authors.is_empty()).then_some(Blamed { authors, is_spared })
+    }
+}
+
 /// An account of the new cluster.
 struct Compared<'t> {
     trail: &'t Trail,
-    spares: &'t Spares,
+    circle: Circle,
     realm: &'t SharedRealm,
     restored: Account,
     /// The changed account, if the restored state has merged it into `restored`. A successor that
@@ -172,7 +183,7 @@ impl<'t> Compared<'t> {
     /// `None` if no login to it is possible: it is purged, or was created later.
     fn of(
         trail: &'t Trail,
-        spares: &'t Spares,
+        sparing: &Sparing,
         view: &Arc<dyn View>,
         key: &[u8],
     ) -> Result<Option<Self>, EngineError> {
@@ -200,7 +211,7 @@ impl<'t> Compared<'t> {
         Ok(Some(Compared {
             merged,
             trail,
-            spares,
+            circle: Circle::of(trail, sparing, &realm.value, &holders)?,
             realm,
             restored,
             last,
@@ -212,24 +223,37 @@ impl<'t> Compared<'t> {
         self.last.id != *self.merged.as_ref().unwrap_or(&self.restored.id)
     }
 
-    /// The authors of the first of these subjects that has any.
-    fn authors(&self, subjects: &[Subject<'_>]) -> Result<Blamed, EngineError> {
-        let realm = &self.realm.value;
-        for subject in subjects {
-            let (mut all, mut is_spared) = (Vec::new(), true);
-            for id in &self.holders {
-                let authors = self.trail.authors(realm, id, subject)?;
-                is_spared &= self.spares.covers(realm, id, subject, &authors);
-                all.extend(authors);
-            }
-            if !all.is_empty() {
-                return Ok(Blamed {
-                    authors: distinct(all),
-                    is_spared,
-                });
-            }
-        }
-        Ok(Blamed::default())
+    /// Who has made those steps of the account and its survivors.
+    fn blamed(&self, is_wanted: impl Fn(&Step) -> bool) -> Option<Blamed> {
+        Blamed::of(
+            self.circle
+                .steps_of(&self.holders)
+                .into_iter()
+                .filter(|step| is_wanted(step)),
+        )
+    }
+
+    /// Who has changed a credential. If that is not known, who has changed any, or merged them.
+    fn blamed_for(&self, id: Option<CredentialId>) -> Blamed {
+        let id = id.map(|id| id.to_string()).unwrap_or_default();
+        self.blamed(|step| matches!(&step.did, Did::ChangeCredentials { ids, .. } if ids.contains(&id)))
+            .or_else(|| self.blamed(|step| matches!(step.did, Did::ChangeCredentials { .. })))
+            .or_else(|| self.blamed(|step| is_merge(step) && !id.is_empty()))
+            .unwrap_or_default()
+    }
+
+    /// Whether someone has revoked or replaced `old`, and only a spared step has brought its secret
+    /// back as `new`.
+    fn is_revived(&self, old: &Credential, new: &Credential) -> bool {
+        let steps = self.circle.steps_of(&self.holders);
+        let changes = |one: &Credential| {
+            let id = one.id.to_string();
+            steps.iter().filter(move |step| {
+                matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge: false } if ids.contains(&id))
+            })
+        };
+        changes(old).any(|step| !step.is_spared)
+            && changes(new).next_back().is_some_and(|step| step.is_spared)
     }
 
     fn finding(&self, change: Change, part: Option<Part>, blamed: Blamed) -> Finding {
@@ -251,44 +275,45 @@ impl<'t> Compared<'t> {
         }
     }
 
-    /// Those that are still in force, and that the restored account lacks or ends earlier. A
-    /// lifting that is spared leaves one in force.
-    fn restrictions(&self, now: Millis) -> Result<Found, EngineError> {
-        let (realm, restored) = (&self.realm.value, &self.restored.restrictions);
-        let (last, mut found) = (self.trail.restrictions(realm, &self.last)?, Vec::new());
-        let mut name = |change, one: &Restriction, blamed| {
-            found.push(self.finding(change, Some(Part::Restriction(one.clone())), blamed));
-        };
-        for new in last
+    /// Those that are still in force, and that the restored account lacks or ends earlier. Also
+    /// those of the restored account that were lifted.
+    fn restrictions(&self, view: &Arc<dyn View>, now: Millis) -> Result<Found, EngineError> {
+        let restored = &self.restored.restrictions;
+        let real = self.trail.restrictions(&self.realm.value, &self.last)?;
+        let wanted = self.circle.restrictions(&self.holders[0], &real, |id| {
+            let account = self.trail.account(Some(view), self.realm, id)?;
+            Ok(account.map_or(Vec::new(), |one| one.restrictions))
+        })?;
+        let mistakes = real.iter().filter(|one| !lasts_as_long(&wanted, one));
+        let all = wanted
             .iter()
-            .filter(|new| new.stands_at(now) && !lasts_as_long(restored, new))
-        {
-            name(
-                Change::Restricted,
-                new,
-                self.authors(&[Subject::Restriction(&new.code), Subject::Merge])?,
-            );
+            .map(|one| (one, false))
+            .chain(mistakes.map(|one| (one, true)));
+        let mut findings = Vec::new();
+        let mut name = |change, one: &Restriction, blamed| {
+            findings.push(self.finding(change, Some(Part::Restriction(one.clone())), blamed));
+        };
+        for (new, is_spared) in all.filter(|(new, _)| new.stands_at(now) && !lasts_as_long(restored, new)) {
+            let steps = || self.circle.steps().filter(|step| step.is_spared == is_spared);
+            let blamed = Blamed::of(steps().filter(|step| step.sets(&new.code).is_some()))
+                .or_else(|| Blamed::of(steps().filter(|step| is_merge(step))));
+            let authors = blamed.unwrap_or_default().authors;
+            name(Change::Restricted, new, Blamed { authors, is_spared });
         }
-        for id in &self.holders {
-            let lifted = self.trail.aside(realm, id)?.lifted;
-            for old in lifted
-                .iter()
-                .filter(|old| old.stands_at(now) && !lasts_as_long(&last, old))
-            {
-                let lifting = self.authors(&[Subject::Lift(&old.code)])?;
-                if lasts_as_long(restored, old) {
-                    name(Change::Lifted, old, lifting);
-                } else if lifting.is_spared {
-                    name(
-                        Change::Restricted,
-                        old,
-                        self.authors(&[Subject::Restriction(&old.code)])?,
-                    );
-                }
+        for old in restored
+            .iter()
+            .filter(|old| old.stands_at(now) && !lasts_as_long(&real, old))
+        {
+            let lifts = |step: &Step| {
+                step.is_about(&old.code) && matches!(step.did, Did::Restrict { lifts: true, .. })
+            };
+            if let Some(blamed) = self.blamed(lifts) {
+                let is_spared = lasts_as_long(&wanted, old);
+                name(Change::Lifted, old, Blamed { is_spared, ..blamed });
             }
         }
         Ok(Found {
-            findings: found,
+            findings,
             is_sealed: false,
         })
     }
@@ -302,7 +327,7 @@ impl<'t> Compared<'t> {
         };
         let last = self.trail.credentials(None, self.realm, &self.last.id)?;
         let Some((restored, last)) = restored.zip(last) else {
-            let blamed = Some(self.authors(&[Subject::Credentials])?).filter(|one| !one.authors.is_empty());
+            let blamed = Some(self.blamed_for(None)).filter(|one| !one.authors.is_empty());
             let changed = blamed.map(|blamed| self.finding(Change::CredentialsChanged, None, blamed));
             return Ok(Found {
                 findings: Vec::from_iter(changed),
@@ -328,41 +353,43 @@ impl<'t> Compared<'t> {
             .any(|old| is_factor(old) && (stays(old, &last) || is_unseen(old)));
         let mut found = Vec::new();
         let mut name = |change, one: &Credential, used: Option<Millis>| {
-            let subjects = [Subject::Credential(one.id), Subject::Credentials, Subject::Merge];
             let blamed = match used {
                 Some(_) => Blamed::default(),
-                None => self.authors(&subjects)?,
+                None => self.blamed_for(Some(one.id)),
             };
             found.push(Finding {
                 use_time: used,
                 weakens: is_factor(one) && !keeps_factor,
                 ..self.finding(change, Some(Part::Credential(one.id, one.value.kind())), blamed)
             });
-            Ok::<_, EngineError>(())
         };
         for old in restored.iter().filter(|old| !is_unseen(old)) {
             match last
                 .iter()
-                .find(|new| has_same_secret(old, new))
+                .find(|new| has_same_secret(old, new) && !self.is_revived(old, new))
                 .map(|new| last_use(old, new))
             {
                 Some(None) => {}
-                Some(used) => name(Change::CodesUsed, old, used)?,
-                None if is_replaced(old) => name(Change::Replaced, old, None)?,
-                None => name(Change::Revoked, old, None)?,
+                Some(used) => name(Change::CodesUsed, old, used),
+                None if is_replaced(old) => name(Change::Replaced, old, None),
+                None => name(Change::Revoked, old, None),
             }
         }
         for new in last
             .iter()
             .filter(|new| self.last.id == self.restored.id && is_added(new))
         {
-            name(Change::Added, new, None)?;
+            name(Change::Added, new, None);
         }
         Ok(Found {
             findings: found,
             is_sealed: false,
         })
     }
+}
+
+fn is_merge(step: &Step) -> bool {
+    matches!(step.did, Did::Merge(_) | Did::Unmerge(_))
 }
 
 /// The account that has taken this one over, or else itself, and all on the way there.

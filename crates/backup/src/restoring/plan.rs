@@ -2,25 +2,24 @@
 //! lines of a mistake, or names its actor.
 //!
 //! The plan is made before the copy, so it knows the changes, but not the accounts before them. It
-//! may therefore have a line that turns out to need nothing. A line that is spared covers the
-//! changes up to its time. What someone did later is repeated.
+//! may therefore have a line that turns out to need nothing. Of the lines about one thing, the last
+//! that is not spared counts.
 
+mod erasures;
 mod lines;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Write;
-use std::sync::Arc;
 
-use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema::realm;
-use holdfast_types::{AccountId, Erasure, Millis, Realm};
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
 
-use super::trail::{Author, Subject, Trail};
+use super::trail::{Author, Did, Step, Trail};
 use super::{Asked, Changes, Purpose, Surroundings, local};
 use crate::time::parse_time;
-use crate::{BackupError, Later, Obstacle, losses, time_text};
+use crate::{BackupError, Obstacle, time_text};
 
 const SPARE: &str = "spare";
 const REPEAT: &str = "repeat";
@@ -38,17 +37,55 @@ struct Line {
     name: String,
     /// Such as `deleted`, `credentials` or `restricted:fraud`.
     what: String,
-    /// That of its last change.
     time: Millis,
+    /// One log entry may have the changes of several.
     authors: Vec<Author>,
 }
 
+impl Line {
+    /// The line of a step. The ledgers have those of erasures.
+    fn of(name: String, step: &Step) -> Option<Self> {
+        let what = match &step.did {
+            Did::Restrict {
+                code, lifts: true, ..
+            } => format!("lifted:{code}"),
+            Did::Restrict { code, .. } => format!("restricted:{code}"),
+            Did::ChangeCredentials { .. } => "credentials".into(),
+            Did::Merge(_) => "merged".into(),
+            Did::Unmerge(_) | Did::Absorb(_) | Did::Erase | Did::Undelete => return None,
+        };
+        Some(Line {
+            name,
+            what,
+            time: step.time()?,
+            authors: step.authors.clone(),
+        })
+    }
+
+    /// `None`: it cannot be spared.
+    fn mark(&self) -> Option<Mark> {
+        Some((self.name.clone(), topic(&self.what)?, self.time))
+    }
+}
+
+/// The name, the topic and the time of a line.
+type Mark = (String, String, Millis);
+
+fn name_of(realm: &Realm, id: Option<&AccountId>) -> String {
+    match id {
+        Some(id) => format!("realms/{}/accounts/{id}", realm.id),
+        None => format!("realms/{}", realm.id),
+    }
+}
+
 /// What a decision about a line of this kind is about. `None`: it cannot be spared.
-fn topic(what: &str) -> Option<&str> {
-    match what {
-        "deleted" | "purged" => Some(ERASED),
-        "credentials" | "merged" | UNDELETED => Some(what),
-        _ => (what.starts_with("restricted:") || what.starts_with("lifted:")).then_some(what),
+fn topic(what: &str) -> Option<String> {
+    match what.split_once(':').unwrap_or((what, "")) {
+        ("deleted" | "purged", "") => Some(ERASED.into()),
+        ("credentials" | "merged" | UNDELETED, "") => Some(what.into()),
+        // A plan cannot tell whether a restriction of the restored state was shortened.
+        ("restricted" | "lifted", code) => Some(format!("restriction:{code}")),
+        _ => None,
     }
 }
 
@@ -64,10 +101,10 @@ impl fmt::Display for Line {
 /// What an operator has marked as a mistake.
 #[derive(Debug, Clone, Default)]
 pub struct Sparing {
-    /// The lines that only these actors have changed.
+    /// The changes of these actors.
     pub actors: BTreeSet<String>,
-    /// By name and topic, the time of a line and its number in the file.
-    lines: BTreeMap<(String, String), (Millis, usize)>,
+    /// The marked lines, each with its number in the file.
+    lines: BTreeMap<Mark, usize>,
 }
 
 impl Sparing {
@@ -94,11 +131,7 @@ impl Sparing {
             };
             let time = parse_time(time).ok_or_else(|| wrong(format!("`{time}` is not a time")))?;
             match (verb.as_str(), topic(what)) {
-                (SPARE, Some(topic)) => drop(
-                    sparing
-                        .lines
-                        .insert((name.to_owned(), topic.to_owned()), (time, number)),
-                ),
+                (SPARE, Some(topic)) => drop(sparing.lines.insert((name.to_owned(), topic, time), number)),
                 (SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
                 (REPEAT | ALWAYS | NAME, _) => {}
                 _ => {
@@ -111,8 +144,39 @@ impl Sparing {
         Ok(sparing)
     }
 
-    fn has_all_actors(&self, line: &Line) -> bool {
-        !line.authors.is_empty() && line.authors.iter().all(|one| self.actors.contains(&one.actor))
+    fn is_empty(&self) -> bool {
+        self.actors.is_empty() && self.lines.is_empty()
+    }
+
+    fn covers(&self, line: &Line) -> bool {
+        let is_of_actors =
+            !line.authors.is_empty() && line.authors.iter().all(|one| self.actors.contains(&one.actor));
+        line.mark()
+            .is_some_and(|mark| is_of_actors || self.lines.contains_key(&mark))
+    }
+
+    /// The steps of an account. Each says whether it is spared.
+    pub(super) fn steps(
+        &self,
+        trail: &Trail,
+        realm: &Realm,
+        id: &AccountId,
+    ) -> Result<Vec<Step>, EngineError> {
+        let mut steps = trail.steps(realm, id)?;
+        for step in steps.iter_mut().filter(|_| !self.is_empty()) {
+            step.is_spared = Line::of(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
+        }
+        Ok(steps)
+    }
+
+    /// For the audit log.
+    pub(super) fn decisions(&self) -> impl Iterator<Item = Value> {
+        let actors = self.actors.iter().map(|actor| json!({ "spare_by_actor": actor }));
+        let lines = self
+            .lines
+            .keys()
+            .map(|(name, topic, time)| json!({ "spare": name, "change": topic, "time": time_text(*time) }));
+        actors.chain(lines)
     }
 }
 
@@ -121,92 +185,6 @@ fn wrong_line(number: usize, why: &str) -> BackupError {
         format!("line {number} of the plan is wrong: {why}"),
         format!("change only first words, to `{SPARE}`; --plan FILE writes a new plan"),
     )
-}
-
-/// The lines that are spared. By name and topic, the time up to which changes are not repeated.
-#[derive(Default)]
-pub(super) struct Spares(BTreeMap<(String, String), Millis>);
-
-impl Spares {
-    /// Whether all that these authors did to a subject is spared.
-    pub(super) fn covers(
-        &self,
-        realm: &Realm,
-        id: &AccountId,
-        subject: &Subject<'_>,
-        authors: &[Author],
-    ) -> bool {
-        if self.0.is_empty() {
-            return authors.is_empty();
-        }
-        let topic = match subject {
-            Subject::Restriction(code) => format!("restricted:{code}"),
-            Subject::Credential(_) | Subject::Credentials => "credentials".into(),
-            Subject::Lift(code) => format!("lifted:{code}"),
-            Subject::Undeletion => UNDELETED.into(),
-            Subject::Merge => "merged".into(),
-            Subject::Erasure => ERASED.into(),
-        };
-        let until = self.0.get(&(lines::name_of(realm, id), topic));
-        authors.iter().all(|one| Some(&one.time) <= until)
-    }
-
-    /// Leaves the deletions in force whose undoing is spared.
-    pub(super) fn drop_undeletions(&self, view: &dyn View, later: &mut Later) -> Result<(), EngineError> {
-        let realms: Vec<_> = realm::all(view).collect::<Result<_, _>>()?;
-        later.entries.retain(|entry| {
-            let Erasure::Undeleted(account) = &entry.erasure else {
-                return true;
-            };
-            let name = realms
-                .iter()
-                .find(|one| entry.is_of(&one.value))
-                .map(|one| match account {
-                    Some(id) => lines::name_of(&one.value, id),
-                    None => format!("realms/{}", one.value.id),
-                });
-            name.and_then(|name| self.0.get(&(name, UNDELETED.to_owned()))) != Some(&entry.stamp.millis())
-        });
-        Ok(())
-    }
-
-    /// The names of what the state in `view` would lose, and is spared.
-    pub(super) fn erasures(
-        &self,
-        view: &Arc<dyn View>,
-        later: &Later,
-        trail: Option<&Trail>,
-        around: &mut dyn Surroundings,
-    ) -> Result<Vec<String>, EngineError> {
-        if self.0.keys().all(|(_, topic)| topic != ERASED) {
-            return Ok(Vec::new());
-        }
-        let mut names = Vec::new();
-        for (name, loss) in losses(view, later)? {
-            let Some(until) = self.0.get(&(name.clone(), ERASED.to_owned())) else {
-                continue;
-            };
-            let authors = trail.map(|trail| lines::erasers(trail, &name)).transpose()?;
-            if loss.request_time <= *until && authors.iter().flatten().all(|one| one.time <= *until) {
-                names.push(name);
-            } else {
-                around.note(format!(
-                    "warning: {name} is not spared, because someone has asked for its erasure since"
-                ));
-            }
-        }
-        Ok(names)
-    }
-
-    /// For the audit log. Spared erasures get entries of their own.
-    pub(super) fn decisions(&self, sparing: &Sparing) -> impl Iterator<Item = Value> {
-        let actors = sparing
-            .actors
-            .iter()
-            .map(|actor| json!({ "spare_by_actor": actor }));
-        let lines = self.0.keys().filter(|(_, topic)| topic != ERASED);
-        actors.chain(lines.map(|(name, topic)| json!({ "spare": name, "change": topic })))
-    }
 }
 
 impl Asked<'_> {
@@ -220,20 +198,22 @@ impl Asked<'_> {
         around: &mut dyn Surroundings,
     ) -> Result<(u64, Changes), BackupError> {
         let (sparing, mut count) = (&self.order.sparing, 0);
+        let now = around.now();
         let replaces = self.order.purpose == Some(Purpose::Replace);
         writeln!(
             out,
             "# What happened after the restored moment in cluster {} and its replacements.\n\
              # To take a mistake back, change the first word of its lines to `{SPARE}`, and restore with --with-plan FILE.\n\
+             # Of the lines about one thing, the last that is not spared counts.\n\
              # `{ALWAYS}` cannot be spared. `{NAME}` is repeated only with --replace. Deleting a line spares nothing.",
             self.origin.cluster_id()
         )
         .map_err(local)?;
         let write = |line: Line| {
-            let verb = match topic(&line.what) {
+            let verb = match topic(&line.what).as_deref() {
                 None => ALWAYS,
                 Some(topic)
-                    if sparing.has_all_actors(&line)
+                    if sparing.covers(&line)
                         || (topic == ERASED && self.order.spared.contains(&line.name)) =>
                 {
                     SPARE
@@ -244,7 +224,7 @@ impl Asked<'_> {
             count += 1;
             writeln!(out, "{verb} {line}").map_err(local)
         };
-        let limits = Box::pin(self.each_line(around, write)).await?;
+        let limits = Box::pin(self.each_line(around, now, write)).await?;
         for why in limits.unknown.iter().chain([&limits.end()]) {
             writeln!(out, "# {}", why.replace('\n', " ")).map_err(local)?;
         }
@@ -252,25 +232,17 @@ impl Asked<'_> {
         Ok((count, limits))
     }
 
-    /// Makes the plan again, and finds what the operator has marked in it.
-    pub(super) async fn spares(&self, around: &mut dyn Surroundings) -> Result<Spares, BackupError> {
-        let (sparing, mut spares) = (&self.order.sparing, Spares::default());
-        if sparing.actors.is_empty() && sparing.lines.is_empty() {
-            return Ok(spares);
+    /// Makes the plan again, and checks that it has what the operator has marked.
+    pub(super) async fn check_sparing(&self, around: &mut dyn Surroundings) -> Result<(), BackupError> {
+        let sparing = &self.order.sparing;
+        if sparing.is_empty() {
+            return Ok(());
         }
-        let (mut unseen, mut shared, mut nameless) = (sparing.actors.clone(), 0_u64, 0_u64);
+        let (mut unknown, mut unseen) = (sparing.lines.clone(), sparing.actors.clone());
+        let (mut shared, mut nameless) = (0_u64, 0_u64);
         let find = |line: Line| {
-            let Some(topic) = topic(&line.what) else {
-                return Ok(());
-            };
-            let key = (line.name.clone(), topic.to_owned());
-            let marked = sparing.lines.get(&key);
-            if let Some((_, number)) = marked.filter(|(time, _)| *time != line.time) {
-                return Err(wrong_line(
-                    *number,
-                    &format!("it has changed since, and is now {line}"),
-                ));
-            }
+            let Some(mark) = line.mark() else { return Ok(()) };
+            unknown.remove(&mark);
             let mut has_actor = false;
             for author in line
                 .authors
@@ -280,23 +252,18 @@ impl Asked<'_> {
                 unseen.remove(&author.actor);
                 has_actor = true;
             }
-            if marked.is_some() || sparing.has_all_actors(&line) {
-                spares.0.insert(key, line.time);
-            } else {
+            if !sparing.covers(&line) {
                 shared += u64::from(has_actor);
                 nameless += u64::from(line.authors.is_empty() && !sparing.actors.is_empty());
             }
             Ok(())
         };
-        Box::pin(self.each_line(around, find)).await?;
-        let unknown = sparing
-            .lines
-            .iter()
-            .filter(|(key, _)| !spares.0.contains_key(*key));
-        if let Some(((name, _), (_, number))) = unknown.min_by_key(|(_, (_, number))| *number) {
+        // A restriction may have ended since the plan was made.
+        Box::pin(self.each_line(around, Millis(0), find)).await?;
+        if let Some(((name, ..), number)) = unknown.iter().min_by_key(|(_, number)| **number) {
             return Err(wrong_line(
                 *number,
-                &format!("{name} has no such change after the restored moment"),
+                &format!("{name} has no such change at that time after the restored moment"),
             ));
         }
         if let Some(actor) = unseen.first() {
@@ -308,7 +275,7 @@ impl Asked<'_> {
         for (count, what) in [
             (
                 shared,
-                "of that actor's lines are not spared, because others have changed the same thing",
+                "of that actor's lines are not spared, because others have changed the same thing at the same time",
             ),
             (
                 nameless,
@@ -319,7 +286,7 @@ impl Asked<'_> {
                 around.note(format!("warning: {count} {what}; --plan FILE shows them"));
             }
         }
-        Ok(spares)
+        Ok(())
     }
 }
 

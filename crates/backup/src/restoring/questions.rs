@@ -106,13 +106,9 @@ impl<'o> Asked<'o> {
         if let Some(place) = &self.new_place {
             place.probe().await?;
         }
-        let spares = Box::pin(self.spares(around)).await?;
-        self.decisions.extend(spares.decisions(&order.sparing));
-        Ok(Restore {
-            asked: self,
-            spares,
-            fence,
-        })
+        Box::pin(self.check_sparing(around)).await?;
+        self.decisions.extend(order.sparing.decisions());
+        Ok(Restore { asked: self, fence })
     }
 
     /// Reads the ledgers, and refuses if in doubt.

@@ -4,7 +4,7 @@
 //! | family | content |
 //! |---|---|
 //! | meta, account, credential | the last version of a row; empty if it was deleted |
-//! | change | who has changed a [`Subject`] of an account |
+//! | change | the [`Step`]s of an account |
 //! | claim | the accounts that were created later |
 //! | activity | the [`Aside`] of an account |
 //! | due | only for a plan: what the ledgers have about an account |
@@ -12,10 +12,13 @@
 //! A purge is left out, because an account that is spared still needs its ban.
 
 mod recording;
+mod restricting;
+mod steps;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use holdfast_accounts::{Kind, Versioned, View as _, kind};
@@ -24,11 +27,11 @@ use holdfast_storage::engine::{Batch, EngineError, View};
 use holdfast_storage::schema::keys::{self, WrappedKey};
 use holdfast_storage::schema::{self, RowView, account, realm};
 use holdfast_types::{
-    Account, AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Realm, RealmNumber,
-    Restriction,
+    Account, AccountId, Credential, CredentialValue, Family, Millis, Realm, RealmNumber, Restriction,
 };
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::steps::{Did, Step};
 use super::Scratch;
 use crate::BackupError;
 
@@ -45,44 +48,9 @@ pub struct Author {
     pub actor: String,
 }
 
-/// A part of an account.
-pub(super) enum Subject<'s> {
-    Restriction(&'s str),
-    /// The lifting of a restriction.
-    Lift(&'s str),
-    Credential(CredentialId),
-    /// Any of them. This is known even if they cannot be opened.
-    Credentials,
-    Merge,
-    /// The deletion that is in force, or the purge.
-    Erasure,
-    /// The last undoing of a deletion.
-    Undeletion,
-}
-
-impl fmt::Display for Subject<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Subject::Restriction(code) => write!(f, "/restriction/{code}"),
-            Subject::Lift(code) => write!(f, "/lift/{code}"),
-            Subject::Undeletion => f.write_str("/undeletion"),
-            Subject::Credential(id) => write!(f, "/credential/{id}"),
-            Subject::Credentials => f.write_str("/credentials"),
-            Subject::Merge => f.write_str("/merge"),
-            Subject::Erasure => f.write_str("/erasure"),
-        }
-    }
-}
-
 /// What the last rows of an account do not show.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Aside {
-    /// For each code, the last restriction that someone else has lifted or changed. If there is
-    /// none, the first one that its own actor has.
-    pub(super) lifted: Vec<Restriction>,
-    /// The actor who has last undone a deletion, and the others who had asked for that. `None`: all
-    /// was that actor's own.
-    pub(super) undone: Option<(String, Vec<Author>)>,
     /// The restrictions from before a successor created the id again.
     before_creation: Vec<Restriction>,
     /// The restored credentials that the last row lacks only because its cluster never had them,
@@ -101,6 +69,9 @@ pub(super) struct Trail {
     root: Option<RootKeys>,
     /// The cluster whose log is being read had nothing of the state from after this time.
     pub(super) fork: Millis,
+    /// The number of that log. All but the first are those of successors.
+    pub(super) log: usize,
+    steps_added: AtomicU64,
     /// Each set of data keys, the newest last. A successor may give the id of a key to another one.
     rings: Vec<(Vec<WrappedKey>, Arc<Keyring>)>,
     /// Why a data key did not open.
@@ -122,6 +93,8 @@ impl Trail {
             restored: restored.clone(),
             root,
             fork: since,
+            log: 0,
+            steps_added: AtomicU64::new(0),
             rings: vec![Default::default()],
             key_error: None,
         };
@@ -227,19 +200,6 @@ impl Trail {
         self.opened::<kind::Credentials>(view, realm, id)
     }
 
-    /// All who have changed a subject, each once, in the order of their last changes.
-    pub(super) fn authors(
-        &self,
-        realm: &Realm,
-        id: &AccountId,
-        subject: &Subject<'_>,
-    ) -> Result<Vec<Author>, EngineError> {
-        let stored = self.view().get(Family::Change, &key_of(realm, id, subject))?;
-        stored.map_or(Ok(Vec::new()), |json| {
-            serde_json::from_slice(&json).map_err(damaged)
-        })
-    }
-
     pub(super) fn put(&self, family: Family, key: Bytes, value: Bytes) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         batch.put(family, key, value);
@@ -303,12 +263,6 @@ pub(super) fn lasts_as_long(all: &[Restriction], other: &Restriction) -> bool {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     all.iter()
         .any(|one| one.code == other.code && end(one) >= end(other))
-}
-
-pub(super) fn key_of(realm: &Realm, id: &AccountId, subject: &Subject<'_>) -> Bytes {
-    [&account::key(realm, id)[..], subject.to_string().as_bytes()]
-        .concat()
-        .into()
 }
 
 /// With another key of the same id, a row seems damaged.

@@ -1,18 +1,15 @@
 //! Turns the rows of log entries into the trail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_accounts::{ChangeEvent, ChangeKind};
 use holdfast_machine::{SequencedRow, envelope, layout};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{account, change};
-use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, Restriction, RowKind};
+use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
-use super::{
-    Aside, Author, SharedRealm, Subject, Trail, damaged, distinct, has_same_secret, key_of, lasts_as_long,
-    stays,
-};
+use super::{Aside, Author, Did, SharedRealm, Trail, damaged, has_same_secret, stays};
 use crate::BackupError;
 use crate::restoring::log::Sink;
 
@@ -29,16 +26,18 @@ struct Touched {
 
 impl Touched {
     fn has_merge(&self) -> bool {
-        let is_merge = |kind| matches!(kind, ChangeKind::Merged | ChangeKind::MergeUndone);
-        self.events.iter().any(|(event, _)| is_merge(event.kind))
+        self.events.iter().any(|(event, _)| is_merge(event))
     }
 
-    /// The authors of the events that name this field.
-    fn authors(&self, field: &str) -> Vec<Author> {
+    /// The events that name this field.
+    fn changing(&self, field: &str) -> impl Iterator<Item = &(ChangeEvent, Millis)> {
         let events = self.events.iter();
-        let events = events.filter(|(event, _)| event.fields.iter().any(|name| name == field));
-        events.map(author).collect()
+        events.filter(move |(event, _)| event.fields.iter().any(|name| name == field))
     }
+}
+
+fn is_merge(event: &ChangeEvent) -> bool {
+    matches!(event.kind, ChangeKind::Merged | ChangeKind::MergeUndone)
 }
 
 fn author((event, time): &(ChangeEvent, Millis)) -> Author {
@@ -50,21 +49,6 @@ fn author((event, time): &(ChangeEvent, Millis)) -> Author {
 }
 
 impl Trail {
-    fn credit(
-        &self,
-        realm: &Realm,
-        id: &AccountId,
-        subject: &Subject<'_>,
-        new: &[Author],
-    ) -> Result<(), EngineError> {
-        if new.is_empty() {
-            return Ok(());
-        }
-        let all = distinct([&self.authors(realm, id, subject)?[..], new].concat());
-        let json = serde_json::to_vec(&all).map_err(damaged)?;
-        self.put(Family::Change, key_of(realm, id, subject), json.into())
-    }
-
     fn put_aside(
         &self,
         realm: &Realm,
@@ -148,46 +132,16 @@ impl Trail {
                 }
                 // Its restrictions may now be those of an older account.
                 ChangeKind::Merged => self.put(Family::Claim, account::key(realm, id), Bytes::new())?,
-                ChangeKind::Undeleted => self.store_undeletion(realm, id, author(event))?,
+                ChangeKind::Undeleted => self.add_step(realm, id, Did::Undelete, vec![author(event)])?,
                 // The end of a grace period is no one's decision.
                 ChangeKind::Purged if event.0.request_id.is_none() => {}
                 ChangeKind::DeletionRequested | ChangeKind::Purged => {
-                    // If this actor is spared, the deletion that it has undone is in force.
-                    let (by, undone) = (author(event), self.aside(realm, id)?.undone);
-                    let others = undone
-                        .filter(|(actor, _)| *actor == by.actor)
-                        .map(|(_, others)| others);
-                    self.credit(
-                        realm,
-                        id,
-                        &Subject::Erasure,
-                        &[others.unwrap_or_default(), vec![by]].concat(),
-                    )?;
+                    self.add_step(realm, id, Did::Erase, vec![author(event)])?;
                 }
                 _ => {}
             }
         }
         Ok(())
-    }
-
-    fn store_undeletion(&self, realm: &Realm, id: &AccountId, by: Author) -> Result<(), EngineError> {
-        let mut others = self.authors(realm, id, &Subject::Erasure)?;
-        if others.is_empty() {
-            // The restored state has the deletion.
-            let (time, caller, actor) = (self.since, None, String::new());
-            others.push(Author { time, caller, actor });
-        }
-        others.retain(|one| one.actor != by.actor || one.caller.is_none());
-        let undone = (!others.is_empty()).then(|| (by.actor.clone(), others));
-        self.put_aside(realm, id, |aside| aside.undone = undone)?;
-        for subject in [Subject::Erasure, Subject::Undeletion] {
-            self.put(
-                Family::Change,
-                key_of(realm, id, &subject),
-                Bytes::from_static(b"[]"),
-            )?;
-        }
-        self.credit(realm, id, &Subject::Undeletion, &[by])
     }
 
     fn store_account(
@@ -196,53 +150,66 @@ impl Trail {
         id: &AccountId,
         touched: &Touched,
     ) -> Result<(), EngineError> {
-        let (restricting, merging) = (touched.authors("restrictions"), touched.authors("merged_into"));
-        let Some(row) = touched
-            .account
-            .clone()
-            .filter(|_| restricting.len() + merging.len() > 0)
-        else {
+        let is_changed = |field| touched.changing(field).next().is_some();
+        let row = touched.account.clone();
+        let Some(row) = row.filter(|_| is_changed("restrictions") || is_changed("merged_into")) else {
             return Ok(());
         };
-        let restrictions = || -> Result<Option<Vec<Restriction>>, EngineError> {
-            Ok(self.account(None, realm, id)?.map(|one| one.restrictions))
-        };
-        let before = restrictions()?;
+        let before = self.account(None, realm, id)?;
         self.put(Family::Account, account::key(&realm.value, id), row)?;
-        // A plan lacks the restored account, so it goes by what the restriction says of itself.
-        let is_new = |one: &&Restriction| match &before {
-            Some(before) => !before.contains(one),
-            None => {
-                one.create_time >= self.since
-                    || restricting.iter().any(|by| by.actor == one.actor)
-                    || touched.has_merge()
-            }
+        let Some(after) = self.account(None, realm, id)? else {
+            return Ok(());
         };
-        let after = restrictions()?.unwrap_or_default();
-        for new in after.iter().filter(is_new) {
-            self.credit(&realm.value, id, &Subject::Restriction(&new.code), &restricting)?;
-        }
-        if let Some(by) = restricting.last().filter(|_| !touched.has_merge()) {
-            for old in before
-                .iter()
-                .flatten()
-                .filter(|old| old.stands_at(by.time))
-                .filter(|old| !after.contains(old))
-            {
-                if !lasts_as_long(&after, old) {
-                    self.credit(&realm.value, id, &Subject::Lift(&old.code), &restricting)?;
-                }
-                self.put_aside(&realm.value, id, |aside| {
-                    aside
-                        .lifted
-                        .retain(|one| one.code != old.code || old.actor == by.actor);
-                    if aside.lifted.iter().all(|one| one.code != old.code) {
-                        aside.lifted.push(old.clone());
-                    }
-                })?;
+        // The end of a restriction's time is no one's decision.
+        let restricting = touched
+            .changing("restrictions")
+            .filter(|(event, _)| !is_merge(event) && event.request_id.is_some());
+        let authors = Vec::from_iter(restricting.map(author));
+        self.store_restrictions(realm, (before.as_ref(), &after), &authors, touched.has_merge())?;
+        for event in touched.changing("merged_into") {
+            // An import names no other account.
+            let mut stored = [&after]
+                .into_iter()
+                .chain(&before)
+                .filter_map(|one| one.merge.as_ref());
+            let Some(survivor) = event
+                .0
+                .other_account
+                .as_ref()
+                .or(stored.next().map(|one| &one.survivor))
+            else {
+                continue;
+            };
+            if event.0.kind == ChangeKind::MergeUndone || (!is_merge(&event.0) && after.merge.is_none()) {
+                self.add_step(
+                    &realm.value,
+                    id,
+                    Did::Unmerge(survivor.clone()),
+                    vec![author(event)],
+                )?;
+            } else {
+                self.store_merge(&realm.value, (id, survivor), author(event))?;
             }
         }
-        self.credit(&realm.value, id, &Subject::Merge, &merging)
+        Ok(())
+    }
+
+    fn store_merge(
+        &self,
+        realm: &Realm,
+        (merged, survivor): (&AccountId, &AccountId),
+        by: Author,
+    ) -> Result<(), EngineError> {
+        self.add_step(realm, merged, Did::Merge(survivor.clone()), vec![by])?;
+        self.add_step(realm, survivor, Did::Absorb(merged.clone()), Vec::new())?;
+        // Only accounts with a row here are compared, and sparing may give the survivor a ban.
+        let key = account::key(realm, survivor);
+        if self.view().get(Family::Account, &key)?.is_none()
+            && let Some(row) = self.restored.get(Family::Account, &key)?
+        {
+            self.put(Family::Account, key, row)?;
+        }
+        Ok(())
     }
 
     fn is_merged_again(
@@ -303,22 +270,32 @@ impl Trail {
             // A login or a new data key has written the row.
             return self.put(Family::Credential, key, row);
         }
-        let authors = touched.authors("credentials");
         let before = self.credentials(None, realm, id)?;
         self.put(Family::Credential, key, row)?;
+        let mut ids = BTreeSet::new();
         if let Some((before, after)) = before.zip(self.credentials(None, realm, id)?) {
             for (these, others) in [(&before, &after), (&after, &before)] {
-                for one in these {
-                    if !others
+                let is_kept = |one: &&Credential| {
+                    let mut others = others.iter();
+                    others.any(|other| other.id == one.id && has_same_secret(one, other))
+                };
+                ids.extend(
+                    these
                         .iter()
-                        .any(|other| other.id == one.id && has_same_secret(one, other))
-                    {
-                        self.credit(&realm.value, id, &Subject::Credential(one.id), &authors)?;
-                    }
-                }
+                        .filter(|one| !is_kept(one))
+                        .map(|one| one.id.to_string()),
+                );
             }
         }
-        self.credit(&realm.value, id, &Subject::Credentials, &authors)
+        let authors = Vec::from_iter(touched.changing("credentials").map(author));
+        if authors.is_empty() {
+            return Ok(());
+        }
+        let did = Did::ChangeCredentials {
+            ids: Vec::from_iter(ids),
+            is_of_merge: touched.changing("credentials").all(|(event, _)| is_merge(event)),
+        };
+        self.add_step(&realm.value, id, did, authors)
     }
 }
 

@@ -1,0 +1,94 @@
+//! Finds the restrictions that a log entry has changed. Its events name only the field, so this
+//! compares rows. But the row before is not always known:
+//!
+//! - A plan lacks the restored account.
+//! - A successor's log lacks what its restore has repeated or spared.
+
+use std::collections::BTreeSet;
+
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{Account, AccountId, Restriction};
+
+use super::{Author, Did, SharedRealm, Trail, lasts_as_long};
+
+impl Trail {
+    /// Adds the steps of these authors. `has_merge`: the same entry has also moved restrictions.
+    pub(super) fn store_restrictions(
+        &self,
+        realm: &SharedRealm,
+        (before, account): (Option<&Account>, &Account),
+        authors: &[Author],
+        has_merge: bool,
+    ) -> Result<(), EngineError> {
+        let Some(last) = authors.last() else { return Ok(()) };
+        let (id, after) = (&account.id, &account.restrictions);
+        let mut old = before.map_or(Vec::new(), |one| one.restrictions.clone());
+        old.retain(|one| one.stands_at(last.time) || after.contains(one));
+        let carried = self.carried(realm, id)?;
+        let add = |code: &str, after: Option<&Restriction>, lifts, authors| {
+            let (code, after) = (code.to_owned(), after.cloned());
+            self.add_step(&realm.value, id, Did::Restrict { code, after, lifts }, authors)
+        };
+        let (mut has_set, mut named) = (false, 0);
+        for new in after.iter().filter(|new| !old.contains(new)) {
+            let mut by = Vec::from_iter(authors.iter().filter(|by| by.actor == new.actor).cloned());
+            let is_of_other = by.is_empty() && !new.actor.is_empty();
+            if by.is_empty() && (has_merge || (before.is_none() && new.create_time < self.since)) {
+                continue;
+            }
+            if carried
+                .as_ref()
+                .is_some_and(|all| is_of_other || all.contains(new))
+            {
+                by.clear();
+            } else if by.is_empty() {
+                by = authors.to_vec();
+            }
+            has_set |= !by.is_empty();
+            named += usize::from(!by.is_empty() && !new.actor.is_empty());
+            let has_code = |one: &&Restriction| one.code == new.code;
+            let lifts = old.iter().filter(has_code).any(|one| !lasts_as_long(after, one));
+            add(&new.code, Some(new), lifts, by)?;
+        }
+        // A call that adds a restriction in its own name seldom lifts another. A restore may have.
+        if has_merge || (carried.is_some() && named == authors.len()) {
+            return Ok(());
+        }
+        let gone = |all: &[Restriction]| -> BTreeSet<String> {
+            let stood = all.iter().filter(|one| one.stands_at(last.time));
+            let codes = stood.map(|one| one.code.clone());
+            codes
+                .filter(|code| after.iter().all(|one| one.code != *code))
+                .collect()
+        };
+        let mut codes = gone(&old);
+        if let Some(carried) = carried.filter(|_| codes.is_empty() && !has_set) {
+            // The entry has lifted one that a restore had brought back. If that may have been one of
+            // several, a sparing brings back too many rather than too few.
+            codes = Some(gone(&carried))
+                .filter(|all| all.len() == 1)
+                .unwrap_or_default();
+        }
+        codes
+            .iter()
+            .try_for_each(|code| add(code, None, true, authors.to_vec()))
+    }
+
+    /// If this is a successor's first change of them: the restrictions that its restore may have
+    /// given the account.
+    fn carried(&self, realm: &SharedRealm, id: &AccountId) -> Result<Option<Vec<Restriction>>, EngineError> {
+        if self.log == 0 {
+            return Ok(None);
+        }
+        let restored = self.account(Some(&self.restored), realm, id)?;
+        let mut all = restored.map_or(Vec::new(), |one| one.restrictions);
+        for step in self.steps(&realm.value, id)? {
+            match step.did {
+                Did::Restrict { .. } if step.log == self.log => return Ok(None),
+                Did::Restrict { after, .. } => all.extend(after),
+                _ => {}
+            }
+        }
+        Ok(Some(all))
+    }
+}

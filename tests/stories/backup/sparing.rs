@@ -1,0 +1,184 @@
+//! Replacements that spare two actors, `j` and `undo`. Each account has a history of its own.
+
+use std::fs;
+
+use holdfast_tests::cluster::Cluster;
+
+use super::generations::{Site, now, start};
+
+/// An account; its changes before the restored moment, in the first cluster and in the second,
+/// divided by bars; and its fate in the second cluster at first and in the third.
+type History = (&'static str, &'static str, [&'static str; 2]);
+
+const FREE: &str = "active";
+const BANNED: &str = "suspended fraud";
+const DELETED: &str = "pending_deletion";
+const GONE: &str = "gone";
+
+/// Each change is an actor and a command. `@` is the account.
+const HISTORIES: &[History] = &[
+    ("own", "| j delete @, j undelete @ |", [FREE; 2]),
+    (
+        "again",
+        "| kim delete @, j undelete @, j delete @ |",
+        [DELETED; 2],
+    ),
+    (
+        "twice",
+        "| kim delete @, j undelete @, j delete @, j undelete @ |",
+        [DELETED; 2],
+    ),
+    ("undone", "| j delete @, undo undelete @ |", [FREE; 2]),
+    (
+        "redone",
+        "| kim delete @, j undelete @, undo delete @ |",
+        [DELETED; 2],
+    ),
+    (
+        "revived",
+        "| kim delete @, j undelete @ | j undelete @",
+        [DELETED; 2],
+    ),
+    (
+        "early",
+        "kim delete @ | j undelete @ | j undelete @",
+        [DELETED; 2],
+    ),
+    ("hurried", "kim delete @ | j purge @ --reason r |", [DELETED; 2]),
+    ("purged", "| j purge @ --reason r | kim delete @", [FREE, DELETED]),
+    ("asked", "| j delete @, kim purge @ --reason r |", [GONE; 2]),
+    (
+        "shortened",
+        "| kim restrict @ fraud, j restrict @ fraud --for 1s |",
+        [BANNED; 2],
+    ),
+    (
+        "extended",
+        "| kim restrict @ fraud --for 1d, j restrict @ fraud, j unrestrict @ fraud |",
+        [BANNED; 2],
+    ),
+    (
+        "unbanned",
+        "| j restrict @ fraud, undo unrestrict @ fraud |",
+        [FREE; 2],
+    ),
+    (
+        "pardoned",
+        "| kim restrict @ fraud, j unrestrict @ fraud | kim unrestrict @ fraud",
+        [BANNED, FREE],
+    ),
+    (
+        "relifted",
+        "| kim restrict @ fraud, j unrestrict @ fraud | j unrestrict @ fraud",
+        [BANNED; 2],
+    ),
+    (
+        "second",
+        "| kim restrict @ fraud, kim unrestrict @ fraud, kim restrict @ fraud, j unrestrict @ fraud |",
+        [BANNED; 2],
+    ),
+    (
+        "cleared",
+        "| kim restrict @ fraud, kim unrestrict @ fraud, j restrict @ fraud |",
+        [FREE; 2],
+    ),
+    (
+        "other",
+        "| j restrict @ fraud | kim restrict @ spam",
+        [FREE, "suspended spam"],
+    ),
+    ("good", "||", [FREE; 2]),
+    (
+        "bad",
+        "| kim restrict @ fraud, j merge good @, j unrestrict good fraud, j unmerge @ |",
+        [BANNED; 2],
+    ),
+    ("host", "||", [FREE; 2]),
+    (
+        "guest",
+        "| kim restrict @ fraud, lee merge host @, j unrestrict host fraud, lee unmerge @ |",
+        [BANNED; 2],
+    ),
+    ("same", "||", [BANNED; 2]),
+    (
+        "double",
+        "| kim restrict @ fraud, j unrestrict @ fraud, lee merge same @ |",
+        [BANNED; 2],
+    ),
+    ("fraudster", "| kim restrict @ fraud |", [BANNED; 2]),
+    ("stranger", "| j merge fraudster @ |", [FREE; 2]),
+    ("leaver", "||", [GONE; 2]),
+    (
+        "victim",
+        "| j merge leaver @, kim purge leaver --reason r |",
+        [FREE; 2],
+    ),
+];
+
+async fn play(site: &Site, cluster: &Cluster, period: usize) {
+    for (id, history, _) in HISTORIES {
+        let changes = history.split('|').nth(period).unwrap().split(',');
+        for (actor, words) in changes.filter_map(|change| change.trim().split_once(' ')) {
+            let line = format!("account {} --actor {actor}", words.replace('@', id));
+            site.ok(cluster, &line).await;
+        }
+    }
+}
+
+async fn check(site: &Site, cluster: &Cluster, generation: usize) {
+    let ids = Vec::from_iter(HISTORIES.iter().map(|one| one.0));
+    let fates = site.fates(cluster, &ids).await;
+    let all = HISTORIES.iter().zip(fates);
+    let wrong = Vec::from_iter(all.filter(|(one, fate)| one.2[generation] != fate));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    for (id, has_end) in [("shortened", false), ("extended", true)] {
+        let found = site.json(cluster, &format!("account get {id}")).await;
+        let end = &found["account"]["restrictions"][0]["expire_time"];
+        assert_eq!(end.is_string(), has_end, "{found}");
+    }
+    assert_eq!(
+        site.fates(cluster, &["revoked"]).await,
+        ["suspended credentials_outdated -"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_change_that_is_not_spared_counts() {
+    let site = Site::new();
+    let ids = Vec::from_iter(HISTORIES.iter().map(|one| one.0).chain(["revoked"]));
+    let mut a = site.production("place", &ids).await;
+    play(&site, &a, 0).await;
+    let moment = now().await;
+    play(&site, &a, 1).await;
+    site.revoke(&a, "revoked", "owner").await;
+    site.ok(
+        &a,
+        "credential add revoked --kind password-hash --from AAAA --actor j",
+    )
+    .await;
+    site.archived(&a, "place").await;
+    a.kill(1);
+
+    // The lines that the plan marks have the same effect as the actors.
+    let restore = format!("backup restore place --config new.toml --replace --to-time {moment} --reason r");
+    let actors = "--spare-by-actor j --spare-by-actor undo";
+    let mut b = site.lay_out("place");
+    site.ok(
+        &b,
+        &format!("{restore} {actors} --plan first\n{restore} --with-plan first"),
+    )
+    .await;
+    start(&mut b).await;
+    check(&site, &b, 0).await;
+    play(&site, &b, 2).await;
+    site.archived(&b, "place").await;
+    b.kill(1);
+
+    let mut c = site.lay_out("place");
+    site.ok(&c, &format!("{restore} --plan second\n{restore} {actors}"))
+        .await;
+    start(&mut c).await;
+    check(&site, &c, 1).await;
+    let plan = fs::read_to_string(site.path().join("second")).unwrap();
+    assert!(!plan.contains("/other lifted"), "{plan}");
+}
