@@ -264,10 +264,11 @@ async fn no_rollback_founds_a_cluster() {
     }
     // The claims may have data under another `dataDirectory`.
     let log = after(&[uninstall, install]);
-    assert!(
-        log.contains("has left its claims, so nothing is founded"),
-        "{log}"
-    );
+    assert!(log.contains("nothing is founded: data-holdfast-a-10"), "{log}");
+    // So may claims that were copied from another release.
+    let relabel = "kubectl label pvc --all --overwrite app.kubernetes.io/instance=old";
+    let log = after(&[uninstall, relabel, install]);
+    assert!(log.contains("nothing is founded: data-holdfast-a-10"), "{log}");
     // No hook can end here, so these upgrades fail in theirs. Helm then prunes revision 2.
     let failing = "failing upgrade --timeout=1s --history-max=2";
     let clear = "kubectl delete pvc,pods --all --force";

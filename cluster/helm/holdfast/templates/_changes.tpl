@@ -4,7 +4,7 @@ and refuses changes that would part nodes from their data. `helm template` sees 
 Gives JSON:
 
   removesPods   whether the same cluster goes on with fewer of its pods
-  hasClaims     whether the release has any claims
+  claims        the claims that may have data of the release
   strayClaims   the claims that no node of the layout uses
 */}}
 {{- define "holdfast.changes" -}}
@@ -40,13 +40,15 @@ Gives JSON:
   {{- end -}}
 {{- end -}}
 
-{{- /* A claim that was made by hand, as from a snapshot, may lack the labels. */ -}}
-{{- $hasClaims := not (empty $ours.PersistentVolumeClaim) -}}
+{{- /* A claim that was made by hand, as from a snapshot, may have other labels, or none. */ -}}
+{{- $claims := list -}}
 {{- $pattern := printf "^data-%s-.+-[0-9]+$" $root.Release.Name -}}
-{{- range (lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace "").items -}}
-  {{- if and (regexMatch $pattern .metadata.name) (not (dig "labels" "app.kubernetes.io/instance" "" .metadata)) -}}
-    {{- $hasClaims = true -}}
-  {{- end -}}
+{{- range $claim := (lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace "").items -}}
+  {{- $name := $claim.metadata.name -}}
+  {{- $instance := dig "labels" "app.kubernetes.io/instance" "" $claim.metadata -}}
+  {{- $counts := and (regexMatch $pattern $name) (has $instance (list "" $root.Release.Name)) -}}
+  {{- range $layout.local }}{{ $counts = or $counts (eq .claim $name) }}{{ end -}}
+  {{- if or $counts (has $claim $ours.PersistentVolumeClaim) }}{{ $claims = append $claims $name }}{{ end -}}
 {{- end -}}
 
 {{- $removesPods := false -}}
@@ -87,5 +89,5 @@ Gives JSON:
   {{- end -}}
   {{- if and $sameDir (lt $kept $count) }}{{ $removesPods = true }}{{ end -}}
 {{- end -}}
-{{- toJson (dict "removesPods" $removesPods "strayClaims" $stray "hasClaims" $hasClaims) -}}
+{{- toJson (dict "removesPods" $removesPods "strayClaims" $stray "claims" $claims) -}}
 {{- end -}}

@@ -64,9 +64,9 @@ metadata:
   fi
 done
 exec "$0" "$@"` }}
-{{- if $found.hasClaims }}
-{{- $script = `echo "An earlier installation has left its claims, so nothing is founded."
-echo "If the nodes stay unready, check dataDirectory, or restore. For an empty cluster, run: holdfast cluster init"` }}
+{{- with $found.claims }}
+{{- $script = printf `echo "An earlier installation may have left its claims, so nothing is founded: %s"
+echo "If the nodes stay unready, check dataDirectory, or restore. For an empty cluster, run: holdfast cluster init"` (join ", " .) }}
 {{- end }}
 {{- $job := dict "command" (list "/bin/sh" "-c" $script "holdfast") "args" $args "retries" 3 "sources" $signs }}
 ---
