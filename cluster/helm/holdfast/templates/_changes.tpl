@@ -48,7 +48,7 @@ Gives JSON:
   {{- $instance := dig "labels" "app.kubernetes.io/instance" "" $claim.metadata -}}
   {{- $counts := and (regexMatch $pattern $name) (has $instance (list "" $root.Release.Name)) -}}
   {{- range $layout.local }}{{ $counts = or $counts (eq .claim $name) }}{{ end -}}
-  {{- if or $counts (has $claim $ours.PersistentVolumeClaim) }}{{ $claims = append $claims $name }}{{ end -}}
+  {{- if $counts }}{{ $claims = append $claims $name }}{{ end -}}
 {{- end -}}
 
 {{- $removesPods := false -}}
