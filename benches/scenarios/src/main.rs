@@ -16,6 +16,7 @@ mod items;
 #[cfg(test)]
 mod measured_functions;
 mod preface;
+mod profile;
 mod regions;
 mod run;
 mod sample;
@@ -36,6 +37,7 @@ use anyhow::{Context, Result};
 use clap::Parser;
 use tempfile::TempDir;
 
+use crate::profile::Profiles;
 use crate::sample::Samples;
 use crate::scenario::{Choices, Part, Scenario};
 
@@ -61,6 +63,10 @@ struct Program {
     /// Also write every sample to this file, as JSON Lines.
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
+    /// Also print where the CPU time of Holdfast's nodes goes in each load and fill, by stage and
+    /// by thread. This needs `perf`, and makes the nodes slower.
+    #[arg(long)]
+    profile: bool,
 }
 
 fn main() -> ExitCode {
@@ -89,9 +95,16 @@ fn measure(program: &Program) -> Result<()> {
     let preface = preface::of(&scenario, &holdfast)?;
     let mut samples = Samples::new(program.samples.as_deref())?;
     let directory = directory_in(&program.disk)?;
+    if program.profile {
+        profile::require_perf(directory.path())?;
+        samples.profiles = Some(Profiles::default());
+    }
     let measured = run::scenario(&scenario, &holdfast, directory.path(), &mut samples);
     // What was measured before a failure may have taken hours, so it is printed too.
     print!("{preface}{}", tables::of(&scenario.parts, samples.all()));
+    if let Some(profiles) = &samples.profiles {
+        print!("{}", profiles.tables(samples.all()));
+    }
     measured
 }
 

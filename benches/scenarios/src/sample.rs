@@ -7,6 +7,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
+use crate::profile::Profiles;
+
 /// One measured number.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Sample {
@@ -150,6 +152,8 @@ pub(crate) fn mib(bytes: u64) -> f64 {
 pub(crate) struct Samples {
     all: Vec<Sample>,
     file: Option<File>,
+    /// `None`: they were not asked for.
+    pub(crate) profiles: Option<Profiles>,
 }
 
 impl Samples {
@@ -160,6 +164,7 @@ impl Samples {
         Ok(Samples {
             all: Vec::new(),
             file: path.map(create).transpose()?,
+            profiles: None,
         })
     }
 

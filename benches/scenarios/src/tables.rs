@@ -167,7 +167,7 @@ fn whole(value: f64) -> String {
 }
 
 /// A table with aligned columns after an empty line, or nothing if it has no rows.
-fn markdown(head: Vec<String>, mut rows: Vec<Vec<String>>) -> String {
+pub(crate) fn markdown(head: Vec<String>, mut rows: Vec<Vec<String>>) -> String {
     if rows.is_empty() {
         return String::new();
     }

@@ -11,6 +11,7 @@ use super::job::{Done, Job};
 use super::{Beside, Step, Turn};
 use crate::cluster::Nodes;
 use crate::items::{Items, VALUE_BYTES};
+use crate::profile::{self, Recording};
 use crate::regions::Region;
 use crate::run::in_order;
 use crate::sample::{Figure, mib};
@@ -175,11 +176,14 @@ impl Turn<'_> {
     ) -> Result<()> {
         let meter = self.cluster.meter()?;
         let first = meter.read()?;
+        let recording = row.map(|_| self.record()).transpose()?.flatten();
         let (took, mut figures) = self.with_strain(|| self.create(options, items))?;
         self.wait_until_idle()?;
+        let used = Used::between(&first, &meter.read()?);
+        self.add_profile(row.unwrap_or_default(), recording)?;
         let (new, seconds) = (new as f64, took.as_secs_f64());
         figures.extend([(Figure::Seconds, seconds), (Figure::PerSecond, new / seconds)]);
-        figures.extend(per_operation(Used::between(&first, &meter.read()?), new));
+        figures.extend(per_operation(used, new));
         row.map_or(Ok(()), |row| self.report(row, &figures))
     }
 
@@ -207,17 +211,19 @@ impl Turn<'_> {
         let (options, row) = (self.prepare(load)?, load.row());
         let nodes = self.cluster.meter()?.pids;
         let (due, term) = (options.rate, self.term(load)?);
-        let mut rates = None;
+        let (mut rates, mut recording) = (None, None);
         let (measurement, used) = self.with(load.beside.as_ref(), &row, |turn| {
             if let Some(region) = load.region {
                 let (watched, network) = (turn.watched(region)?, turn.cluster.site.network()?);
                 network.move_to(Some(region))?;
                 let task = turn.start(options, load.items, Some(load))?;
+                recording = turn.record()?;
                 rates = Some(turn.rates(&watched)?);
                 let done = measured(task);
                 return network.move_to(None).and(done);
             }
             let task = turn.start(options, load.items, Some(load))?;
+            recording = turn.record()?;
             if !task.has_ended() {
                 turn.during(&load.during)?;
             }
@@ -243,9 +249,26 @@ impl Turn<'_> {
         if nodes == self.cluster.meter()?.pids && load.beside.is_none() {
             figures.extend(per_operation(used, measurement.throughput * measurement.seconds));
         }
+        self.add_profile(&row, recording)?;
         self.report(&row, &figures)?;
         self.wait_until_idle()?;
         Ok(measurement.throughput)
+    }
+
+    /// Begins to record the stacks of the nodes, if a profile is asked for.
+    fn record(&self) -> Result<Option<Recording>> {
+        if self.samples.profiles.is_none() || self.cluster.site.system.name() != profile::STORE {
+            return Ok(None);
+        }
+        let pids = self.cluster.meter()?.pids.into_iter().map(|(_, pid)| pid);
+        Recording::begin(pids, &self.cluster.site.home).map(Some)
+    }
+
+    fn add_profile(&mut self, row: &str, recording: Option<Recording>) -> Result<()> {
+        match self.samples.profiles.as_mut().zip(recording) {
+            Some((profiles, recording)) => profiles.add(&self.part.name, row, recording),
+            None => Ok(()),
+        }
     }
 
     /// The leader's term, if the tables show elections and this load may cause some.
