@@ -87,6 +87,11 @@ const HISTORIES: &[History] = &[
         "| j restrict @ fraud | kim restrict @ spam",
         [FREE, "suspended spam"],
     ),
+    (
+        "renewed",
+        "| kim restrict @ fraud --for 1d, j restrict @ fraud, kim restrict @ fraud --for 2d | j restrict @ fraud",
+        [BANNED; 2],
+    ),
     ("good", "||", [FREE; 2]),
     (
         "bad",
@@ -131,25 +136,36 @@ async fn check(site: &Site, cluster: &Cluster, generation: usize) {
     let all = HISTORIES.iter().zip(fates);
     let wrong = Vec::from_iter(all.filter(|(one, fate)| one.2[generation] != fate));
     assert!(wrong.is_empty(), "{wrong:#?}");
-    for (id, has_end) in [("shortened", false), ("extended", true)] {
+    for (id, has_end) in [("shortened", false), ("extended", true), ("renewed", true)] {
         let found = site.json(cluster, &format!("account get {id}")).await;
         let end = &found["account"]["restrictions"][0]["expire_time"];
         assert_eq!(end.is_string(), has_end, "{found}");
     }
     assert_eq!(
-        site.fates(cluster, &["revoked"]).await,
-        ["suspended credentials_outdated -"]
+        site.fates(cluster, &["revoked", "parted", "moved"]).await,
+        ["suspended credentials_outdated -", "active -", FREE]
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_change_that_is_not_spared_counts() {
     let site = Site::new();
-    let ids = Vec::from_iter(HISTORIES.iter().map(|one| one.0).chain(["revoked"]));
+    let ids = Vec::from_iter(
+        HISTORIES
+            .iter()
+            .map(|one| one.0)
+            .chain(["revoked", "parted", "moved"]),
+    );
     let mut a = site.production("place", &ids).await;
     play(&site, &a, 0).await;
+    let merges = "account create --id first\naccount merge first parted\naccount create --id last";
+    site.ok(&a, merges).await;
     let moment = now().await;
     play(&site, &a, 1).await;
+    site.revoke(&a, "first", "owner").await;
+    site.ok(&a, "account unmerge parted\naccount merge last moved")
+        .await;
+    site.revoke(&a, "last", "j").await;
     site.revoke(&a, "revoked", "owner").await;
     site.ok(
         &a,

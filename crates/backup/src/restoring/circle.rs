@@ -37,11 +37,9 @@ impl Circle {
         Ok(Circle(all))
     }
 
-    /// The steps of these accounts, oldest first.
-    pub(super) fn steps_of(&self, ids: &[AccountId]) -> Vec<&Step> {
-        let mut all = Vec::from_iter(ids.iter().filter_map(|id| self.0.get(id)).flatten());
-        all.sort_by_key(|step| step.number);
-        all
+    /// The steps of one account.
+    pub(super) fn steps_of(&self, id: &AccountId) -> &[Step] {
+        self.0.get(id).map_or(&[], Vec::as_slice)
     }
 
     /// All steps, in no order.
@@ -52,7 +50,7 @@ impl Circle {
     /// The account, and those that it was merged into before the step with this number.
     fn holders<'c>(&'c self, id: &'c AccountId, number: u64) -> impl Iterator<Item = &'c AccountId> {
         let survivor = move |id: &&AccountId| {
-            let steps = self.0.get(*id)?.iter();
+            let steps = self.steps_of(id).iter();
             let merges = steps.filter(|step| matches!(step.did, Did::Merge(_) | Did::Unmerge(_)));
             match merges.clone().rfind(|step| step.number < number) {
                 Some(last) => match &last.did {

@@ -225,18 +225,21 @@ impl<'t> Compared<'t> {
 
     /// Who has made those steps of the account and its survivors.
     fn blamed(&self, is_wanted: impl Fn(&Step) -> bool) -> Option<Blamed> {
-        Blamed::of(
-            self.circle
-                .steps_of(&self.holders)
-                .into_iter()
-                .filter(|step| is_wanted(step)),
-        )
+        let steps = self.holders.iter().flat_map(|id| self.circle.steps_of(id));
+        Blamed::of(steps.filter(|step| is_wanted(step)))
     }
 
-    /// Who has changed a credential. If that is not known, who has changed any, or merged them.
+    /// Who has changed a credential, wherever it was then. If no one is known, who has moved it,
+    /// changed any, or merged the account.
     fn blamed_for(&self, id: Option<CredentialId>) -> Blamed {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
-        self.blamed(|step| matches!(&step.did, Did::ChangeCredentials { ids, .. } if ids.contains(&id)))
+        let changes = |moves: bool| {
+            Blamed::of(self.circle.steps().filter(|step| {
+                matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge } if *is_of_merge == moves && ids.contains(&id))
+            }))
+        };
+        changes(false)
+            .or_else(|| changes(true))
             .or_else(|| self.blamed(|step| matches!(step.did, Did::ChangeCredentials { .. })))
             .or_else(|| self.blamed(|step| is_merge(step) && !id.is_empty()))
             .unwrap_or_default()
@@ -245,15 +248,16 @@ impl<'t> Compared<'t> {
     /// Whether someone has revoked or replaced `old`, and only a spared step has brought its secret
     /// back as `new`.
     fn is_revived(&self, old: &Credential, new: &Credential) -> bool {
-        let steps = self.circle.steps_of(&self.holders);
         let changes = |one: &Credential| {
             let id = one.id.to_string();
-            steps.iter().filter(move |step| {
+            self.circle.steps().filter(move |step| {
                 matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge: false } if ids.contains(&id))
             })
         };
         changes(old).any(|step| !step.is_spared)
-            && changes(new).next_back().is_some_and(|step| step.is_spared)
+            && changes(new)
+                .max_by_key(|step| step.number)
+                .is_some_and(|step| step.is_spared)
     }
 
     fn finding(&self, change: Change, part: Option<Part>, blamed: Blamed) -> Finding {

@@ -47,8 +47,11 @@ impl Line {
     fn of(name: String, step: &Step) -> Option<Self> {
         let what = match &step.did {
             Did::Restrict {
-                code, lifts: true, ..
+                code, after: None, ..
             } => format!("lifted:{code}"),
+            Did::Restrict {
+                code, lifts: true, ..
+            } => format!("shortened:{code}"),
             Did::Restrict { code, .. } => format!("restricted:{code}"),
             Did::ChangeCredentials { .. } => "credentials".into(),
             Did::Merge(_) => "merged".into(),
@@ -84,7 +87,7 @@ fn topic(what: &str) -> Option<String> {
         ("deleted" | "purged", "") => Some(ERASED.into()),
         ("credentials" | "merged" | UNDELETED, "") => Some(what.into()),
         // A plan cannot tell whether a restriction of the restored state was shortened.
-        ("restricted" | "lifted", code) => Some(format!("restriction:{code}")),
+        ("restricted" | "shortened" | "lifted", code) => Some(format!("restriction:{code}")),
         _ => None,
     }
 }

@@ -257,10 +257,17 @@ impl Trail {
         id: &AccountId,
         touched: &Touched,
     ) -> Result<(), EngineError> {
-        let Some(row) = touched.credentials.clone() else {
-            return Ok(());
-        };
         let key = account::key(&realm.value, id);
+        // An account that leaves a merge without credentials gets no row. But the restore undoes that
+        // merge too, and may give it some.
+        let has_left = touched
+            .changing("merged_into")
+            .any(|(event, _)| event.kind == ChangeKind::MergeUndone);
+        let row = match &touched.credentials {
+            Some(row) => row.clone(),
+            None if has_left && self.view().get(Family::Credential, &key)?.is_none() => Bytes::new(),
+            None => return Ok(()),
+        };
         // A realm's purge has deleted the row, or a successor has made a merge of the state again.
         if row.is_empty() && (touched.events.is_empty() || self.is_merged_again(realm, id, touched)?) {
             return Ok(());

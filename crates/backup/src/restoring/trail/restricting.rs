@@ -29,8 +29,18 @@ impl Trail {
             let (code, after) = (code.to_owned(), after.cloned());
             self.add_step(&realm.value, id, Did::Restrict { code, after, lifts }, authors)
         };
+        let gone = |all: &[Restriction]| -> BTreeSet<String> {
+            let stood = all.iter().filter(|one| one.stands_at(last.time));
+            let codes = stood.map(|one| one.code.clone());
+            codes
+                .filter(|code| after.iter().all(|one| one.code != *code))
+                .collect()
+        };
+        let changed = Vec::from_iter(after.iter().filter(|new| !old.contains(new)));
+        // The entry has changed something. If that can be only one thing, no restore did it.
+        let is_clear = changed.len() == 1 && carried.as_ref().is_some_and(|all| gone(all).is_empty());
         let (mut has_set, mut named) = (false, 0);
-        for new in after.iter().filter(|new| !old.contains(new)) {
+        for new in changed {
             let mut by = Vec::from_iter(authors.iter().filter(|by| by.actor == new.actor).cloned());
             let is_of_other = by.is_empty() && !new.actor.is_empty();
             if by.is_empty() && (has_merge || (before.is_none() && new.create_time < self.since)) {
@@ -38,7 +48,7 @@ impl Trail {
             }
             if carried
                 .as_ref()
-                .is_some_and(|all| is_of_other || all.contains(new))
+                .is_some_and(|all| is_of_other || (!is_clear && all.contains(new)))
             {
                 by.clear();
             } else if by.is_empty() {
@@ -54,13 +64,6 @@ impl Trail {
         if has_merge || (carried.is_some() && named == authors.len()) {
             return Ok(());
         }
-        let gone = |all: &[Restriction]| -> BTreeSet<String> {
-            let stood = all.iter().filter(|one| one.stands_at(last.time));
-            let codes = stood.map(|one| one.code.clone());
-            codes
-                .filter(|code| after.iter().all(|one| one.code != *code))
-                .collect()
-        };
         let mut codes = gone(&old);
         if let Some(carried) = carried.filter(|_| codes.is_empty() && !has_set) {
             // The entry has lifted one that a restore had brought back. If that may have been one of
