@@ -466,3 +466,22 @@ async fn an_account_that_waits_for_its_purge_comes_back_restricted() {
         assert!(new.shows("account get ann", code).await);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spared_revocation_hides_no_used_code() {
+    let old = Old::start().await;
+    old.run(&["account create --id dan"]).await;
+    let codes = old.add("dan", "recovery-codes", &invented_hash("BBBB")).await;
+    let moment = old.moment().await;
+    let used = json!({ "credentialId": codes, "index": 0 });
+    old.log_in("dan", "recovery_code", used).await;
+    old.run(&[&format!("credential revoke dan {codes} --actor job")])
+        .await;
+    old.moment().await;
+
+    let options = format!(" --to-index {moment} --spare-by-actor job --reason mistake");
+    assert_eq!(
+        old.restore(&options).await.named(),
+        ["dan codes_used recovery_codes"]
+    );
+}

@@ -136,6 +136,12 @@ async fn check(site: &Site, cluster: &Cluster, generation: usize) {
     let all = HISTORIES.iter().zip(fates);
     let wrong = Vec::from_iter(all.filter(|(one, fate)| one.2[generation] != fate));
     assert!(wrong.is_empty(), "{wrong:#?}");
+    let outdated = "suspended credentials_outdated -";
+    let later = [FREE, "active -"][generation];
+    assert_eq!(
+        site.fates(cluster, &["twin", "apart", "both"]).await,
+        [outdated, later, later]
+    );
     for (id, has_end) in [("shortened", false), ("extended", true), ("renewed", true)] {
         let found = site.json(cluster, &format!("account get {id}")).await;
         let end = &found["account"]["restrictions"][0]["expire_time"];
@@ -154,11 +160,11 @@ async fn the_last_change_that_is_not_spared_counts() {
         HISTORIES
             .iter()
             .map(|one| one.0)
-            .chain(["revoked", "parted", "moved"]),
+            .chain(["revoked", "parted", "moved", "elder", "twin", "apart", "both"]),
     );
     let mut a = site.production("place", &ids).await;
     play(&site, &a, 0).await;
-    let merges = "account create --id first\naccount merge first parted\naccount create --id last";
+    let merges = "account create --id first\naccount merge first parted\naccount create --id last\naccount create --id upper";
     site.ok(&a, merges).await;
     let moment = now().await;
     play(&site, &a, 1).await;
@@ -166,6 +172,13 @@ async fn the_last_change_that_is_not_spared_counts() {
     site.ok(&a, "account unmerge parted\naccount merge last moved")
         .await;
     site.revoke(&a, "last", "j").await;
+    site.revoke(&a, "twin", "owner").await;
+    site.ok(
+        &a,
+        "account merge elder twin\naccount merge upper apart --actor j",
+    )
+    .await;
+    site.revoke(&a, "both", "j").await;
     site.revoke(&a, "revoked", "owner").await;
     site.ok(
         &a,
@@ -187,6 +200,9 @@ async fn the_last_change_that_is_not_spared_counts() {
     start(&mut b).await;
     check(&site, &b, 0).await;
     play(&site, &b, 2).await;
+    for id in ["apart", "both"] {
+        site.revoke(&b, id, "owner").await;
+    }
     site.archived(&b, "place").await;
     b.kill(1);
 

@@ -16,6 +16,7 @@ use super::Sparing;
 use super::circle::Circle;
 use super::trail::{
     Author, Did, SharedRealm, Step, Trail, distinct, has_same_secret, last_use, lasts_as_long, stays,
+    use_times,
 };
 
 /// The restriction of an account whose owner's new password or factor is lost.
@@ -235,7 +236,7 @@ impl<'t> Compared<'t> {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
         let changes = |moves: bool| {
             Blamed::of(self.circle.steps().filter(|step| {
-                matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge } if *is_of_merge == moves && ids.contains(&id))
+                matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge, .. } if *is_of_merge == moves && ids.contains(&id))
             }))
         };
         changes(false)
@@ -245,19 +246,44 @@ impl<'t> Compared<'t> {
             .unwrap_or_default()
     }
 
-    /// Whether someone has revoked or replaced `old`, and only a spared step has brought its secret
+    /// Whether someone has revoked or replaced `old`, and no step that counts has brought its secret
     /// back as `new`.
     fn is_revived(&self, old: &Credential, new: &Credential) -> bool {
         let changes = |one: &Credential| {
             let id = one.id.to_string();
             self.circle.steps().filter(move |step| {
-                matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge: false } if ids.contains(&id))
+                matches!(&step.did, Did::ChangeCredentials { ids, is_of_merge: false, .. } if ids.contains(&id))
             })
         };
-        changes(old).any(|step| !step.is_spared)
-            && changes(new)
-                .max_by_key(|step| step.number)
-                .is_some_and(|step| step.is_spared)
+        let ended = changes(old)
+            .filter(|step| !step.is_spared)
+            .map(|step| step.number)
+            .max();
+        let last = changes(new).max_by_key(|step| step.number);
+        ended.is_some_and(|ended| last.is_none_or(|last| last.is_spared || last.number < ended))
+    }
+
+    /// When one of these recovery codes was last used before a step changed the set.
+    fn earlier_use(&self, old: &Credential) -> Option<Millis> {
+        let sets = self.circle.steps().flat_map(|step| match &step.did {
+            Did::ChangeCredentials { used, .. } => &used[..],
+            _ => &[],
+        });
+        let own = sets.filter(|(id, _)| *id == old.id.to_string());
+        own.filter_map(|(_, times)| last_use(old, times)).max()
+    }
+
+    /// The account that has the credentials in the end.
+    fn holder(&self) -> Result<&AccountId, EngineError> {
+        for id in &self.holders {
+            if self
+                .trail
+                .is_apart(&self.realm.value, id, self.circle.steps_of(id))?
+            {
+                return Ok(id);
+            }
+        }
+        Ok(&self.last.id)
     }
 
     fn finding(&self, change: Change, part: Option<Part>, blamed: Blamed) -> Finding {
@@ -329,7 +355,8 @@ impl<'t> Compared<'t> {
                 .trail
                 .credentials(Some(view), self.realm, &self.restored.id)?,
         };
-        let last = self.trail.credentials(None, self.realm, &self.last.id)?;
+        let holder = self.holder()?;
+        let last = self.trail.credentials(None, self.realm, holder)?;
         let Some((restored, last)) = restored.zip(last) else {
             let blamed = Some(self.blamed_for(None)).filter(|one| !one.authors.is_empty());
             let changed = blamed.map(|blamed| self.finding(Change::CredentialsChanged, None, blamed));
@@ -347,7 +374,7 @@ impl<'t> Compared<'t> {
         // A new phone is often added first, and the old one revoked afterwards.
         let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
         let is_factor = |one: &Credential| one.value.kind() != CredentialKind::PasswordHash;
-        let unseen = self.trail.aside(&self.realm.value, &self.last.id)?.unseen;
+        let unseen = self.trail.aside(&self.realm.value, holder)?.unseen;
         let is_unseen = |old: &Credential| {
             unseen.iter().any(|(id, _)| *id == old.id.to_string())
                 && !last.iter().any(|new| succeeds(old, new))
@@ -368,20 +395,21 @@ impl<'t> Compared<'t> {
             });
         };
         for old in restored.iter().filter(|old| !is_unseen(old)) {
-            match last
+            let new = last
                 .iter()
-                .find(|new| has_same_secret(old, new) && !self.is_revived(old, new))
-                .map(|new| last_use(old, new))
-            {
-                Some(None) => {}
-                Some(used) => name(Change::CodesUsed, old, used),
+                .find(|new| has_same_secret(old, new) && !self.is_revived(old, new));
+            let is_back = || new.is_some() || self.blamed_for(Some(old.id)).is_spared;
+            let used = new.and_then(|new| last_use(old, &use_times(new)));
+            match used.or_else(|| self.earlier_use(old).filter(|_| is_back())) {
+                Some(time) => name(Change::CodesUsed, old, Some(time)),
+                None if new.is_some() => {}
                 None if is_replaced(old) => name(Change::Replaced, old, None),
                 None => name(Change::Revoked, old, None),
             }
         }
         for new in last
             .iter()
-            .filter(|new| self.last.id == self.restored.id && is_added(new))
+            .filter(|new| *holder == self.restored.id && is_added(new))
         {
             name(Change::Added, new, None);
         }

@@ -51,6 +51,8 @@ pub struct Author {
 /// What the last rows of an account do not show.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Aside {
+    /// The last successor's log that has written its credentials, other than in a merge. 0: none.
+    written_in: usize,
     /// The restrictions from before a successor created the id again.
     before_creation: Vec<Restriction>,
     /// The restored credentials that the last row lacks only because its cluster never had them,
@@ -303,18 +305,26 @@ pub(super) fn has_same_secret(one: &Credential, other: &Credential) -> bool {
     }
 }
 
-/// When a recovery code was last used that the old credential would still accept.
-pub(super) fn last_use(old: &Credential, new: &Credential) -> Option<Millis> {
-    let (CredentialValue::RecoveryCodes(old), CredentialValue::RecoveryCodes(new)) = (&old.value, &new.value)
-    else {
-        return None;
-    };
-    let unused = old.iter().zip(new).filter(|(old, _)| old.use_time.is_none());
-    unused.filter_map(|(_, new)| new.use_time).max()
+/// When each recovery code was used. Empty for other kinds.
+pub(super) fn use_times(credential: &Credential) -> Vec<Option<Millis>> {
+    match &credential.value {
+        CredentialValue::RecoveryCodes(codes) => codes.iter().map(|code| code.use_time).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// When a recovery code was last used that the old credential would still accept. `later` are the
+/// [`use_times`] of a later version.
+pub(super) fn last_use(old: &Credential, later: &[Option<Millis>]) -> Option<Millis> {
+    let unused = use_times(old)
+        .into_iter()
+        .zip(later)
+        .filter(|(old, _)| old.is_none());
+    unused.filter_map(|(_, later)| *later).max()
 }
 
 /// Whether one of these credentials accepts all that the old one does.
 pub(super) fn stays(old: &Credential, last: &[Credential]) -> bool {
     last.iter()
-        .any(|new| has_same_secret(old, new) && last_use(old, new).is_none())
+        .any(|new| has_same_secret(old, new) && last_use(old, &use_times(new)).is_none())
 }

@@ -9,7 +9,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
-use super::{Aside, Author, Did, SharedRealm, Trail, damaged, has_same_secret, stays};
+use super::{Aside, Author, Did, SharedRealm, Trail, damaged, has_same_secret, stays, use_times};
 use crate::BackupError;
 use crate::restoring::log::Sink;
 
@@ -273,15 +273,26 @@ impl Trail {
             return Ok(());
         }
         self.note_unseen(realm, id)?;
+        let is_first = self.log > 0 && self.aside(&realm.value, id)?.written_in != self.log;
+        if is_first && !touched.has_merge() {
+            self.put_aside(&realm.value, id, |aside| aside.written_in = self.log)?;
+        }
         if touched.events.is_empty() {
             // A login or a new data key has written the row.
             return self.put(Family::Credential, key, row);
         }
         let before = self.credentials(None, realm, id)?;
         self.put(Family::Credential, key, row)?;
-        let mut ids = BTreeSet::new();
+        let (mut ids, mut used) = (BTreeSet::new(), Vec::new());
         if let Some((before, after)) = before.zip(self.credentials(None, realm, id)?) {
-            for (these, others) in [(&before, &after), (&after, &before)] {
+            // A successor's restore may have given the account these again.
+            let restored = match is_first {
+                true => self
+                    .credentials(Some(&self.restored), realm, id)?
+                    .unwrap_or_default(),
+                false => Vec::new(),
+            };
+            for (these, others) in [(&before, &after), (&after, &before), (&restored, &after)] {
                 let is_kept = |one: &&Credential| {
                     let mut others = others.iter();
                     others.any(|other| other.id == one.id && has_same_secret(one, other))
@@ -293,6 +304,8 @@ impl Trail {
                         .map(|one| one.id.to_string()),
                 );
             }
+            let uses = before.iter().map(|one| (one.id.to_string(), use_times(one)));
+            used.extend(uses.filter(|(id, times)| ids.contains(id) && !times.is_empty()));
         }
         let authors = Vec::from_iter(touched.changing("credentials").map(author));
         if authors.is_empty() {
@@ -300,6 +313,7 @@ impl Trail {
         }
         let did = Did::ChangeCredentials {
             ids: Vec::from_iter(ids),
+            used,
             is_of_merge: touched.changing("credentials").all(|(event, _)| is_merge(event)),
         };
         self.add_step(&realm.value, id, did, authors)

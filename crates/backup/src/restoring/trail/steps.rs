@@ -20,9 +20,11 @@ pub(in crate::restoring) enum Did {
         /// Whether it ends earlier than before.
         lifts: bool,
     },
-    /// `ids` is empty if the credentials cannot be opened.
     ChangeCredentials {
+        /// Empty if the credentials cannot be opened.
         ids: Vec<String>,
+        /// Those that were recovery codes, with the times at which each code had been used.
+        used: Vec<(String, Vec<Option<Millis>>)>,
         is_of_merge: bool,
     },
     /// It has merged the account into this survivor.
@@ -90,6 +92,20 @@ impl Trail {
             Direction::Forward,
         );
         rows.map(|row| Step::decode(&row?.1)).collect()
+    }
+
+    /// Whether a successor has given an account its own credentials after the last merge. That
+    /// successor's restore has not repeated the merge.
+    pub(in crate::restoring) fn is_apart(
+        &self,
+        realm: &Realm,
+        id: &AccountId,
+        steps: &[Step],
+    ) -> Result<bool, EngineError> {
+        let Some(merge) = steps.iter().rfind(|step| matches!(step.did, Did::Merge(_))) else {
+            return Ok(false);
+        };
+        Ok(merge.log < self.aside(realm, id)?.written_in)
     }
 
     pub(super) fn add_step(
