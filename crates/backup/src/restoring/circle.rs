@@ -68,8 +68,8 @@ impl Circle {
         std::iter::successors(Some(id), survivor).take(self.0.len())
     }
 
-    /// The restrictions that `id` must have. `real` are those that it has in the end, and `restored`
-    /// reads those of the restored state.
+    /// The restrictions that `id` must have. `real` are those that it has in the end, and
+    /// `restored` reads those of the restored state.
     pub(super) fn restrictions(
         &self,
         id: &AccountId,
@@ -82,7 +82,8 @@ impl Circle {
             let mut set = spared().filter_map(|step| step.sets(&one.code));
             has_spared_merge || set.any(|set| (set.expire_time, &set.actor) == (one.expire_time, &one.actor))
         };
-        // The rows know more than the steps, as after a gap. So they count unless they are to blame.
+        // The rows know more than the steps, as after a gap. So they count unless they are to
+        // blame.
         let mut all = Vec::from_iter(real.iter().filter(|one| !is_mistake(one)).cloned());
         if spared().next().is_none() {
             return Ok(all);

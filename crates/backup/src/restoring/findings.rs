@@ -246,8 +246,8 @@ impl<'t> Compared<'t> {
             .unwrap_or_default()
     }
 
-    /// Whether someone has revoked or replaced `old`, and no step that counts has brought its secret
-    /// back as `new`.
+    /// Whether someone has revoked or replaced `old`, and no step that counts has brought its
+    /// secret back as `new`.
     fn is_revived(&self, old: &Credential, new: &Credential) -> bool {
         let changes = |one: &Credential| {
             let id = one.id.to_string();

@@ -123,8 +123,8 @@ impl Sparing {
         Ok(kept)
     }
 
-    /// The entries to leave out, so that the last line that is not spared counts. `None`: only spared
-    /// lines have erased it.
+    /// The entries to leave out, so that the last line that is not spared counts. `None`: only
+    /// spared lines have erased it.
     fn judge(
         &self,
         rows: &RowView,

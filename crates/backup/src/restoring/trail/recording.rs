@@ -258,8 +258,8 @@ impl Trail {
         touched: &Touched,
     ) -> Result<(), EngineError> {
         let key = account::key(&realm.value, id);
-        // An account that leaves a merge without credentials gets no row. But the restore undoes that
-        // merge too, and may give it some.
+        // An account that leaves a merge without credentials gets no row. But the restore undoes
+        // that merge too, and may give it some.
         let has_left = touched
             .changing("merged_into")
             .any(|(event, _)| event.kind == ChangeKind::MergeUndone);

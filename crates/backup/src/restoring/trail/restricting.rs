@@ -66,8 +66,8 @@ impl Trail {
         }
         let mut codes = gone(&old);
         if let Some(carried) = carried.filter(|_| codes.is_empty() && !has_set) {
-            // The entry has lifted one that a restore had brought back. If that may have been one of
-            // several, a sparing brings back too many rather than too few.
+            // The entry has lifted one that a restore had brought back. If that may have been one
+            // of several, a sparing brings back too many rather than too few.
             codes = Some(gone(&carried))
                 .filter(|all| all.len() == 1)
                 .unwrap_or_default();
