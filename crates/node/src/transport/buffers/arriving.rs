@@ -125,6 +125,8 @@ impl http_body::Body for Arriving {
         let this = &mut *self;
         let polled = Pin::new(&mut this.body).poll_frame(context);
         if this.has_failed {
+            // Otherwise the rest would count as the head of the next request.
+            this.buffers.heads.taken();
             return polled;
         }
         if polled.is_ready()

@@ -155,6 +155,20 @@ async fn the_oldest_of_moving_calls_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_rest_of_a_refused_request_is_no_head() {
+    let pool = pool();
+    let (other, buffers) = (pool.connect(), pool.connect());
+    let _full: Vec<_> = std::iter::from_fn(|| Upload::of(&other, 3 * MIB)).collect();
+    let mut upload = Upload::new(&buffers, Protocol::Http);
+    assert!(!upload.send(&vec![0; 3 * MIB]));
+    let piece = vec![b' '; 16 << 10];
+    for _ in 0..10 {
+        buffers.heads.read(&piece).unwrap();
+        assert!(upload.send(&piece));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
     let pool = pool();
     let (flooding, other) = (pool.connect(), pool.connect());
