@@ -26,6 +26,8 @@ use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
 /// The items of imports may take one part in this many of the memory.
 const IMPORT_PARTS: u32 = 4;
+/// Drafts get one part in this many of the same amount, because encoding one makes a second copy.
+const DRAFT_PARTS: u32 = 2;
 /// A draft of up to this size is not counted, so that large ones cannot harm ordinary reads.
 const SMALL_DRAFT_BYTES: usize = 16 << 10;
 /// This many rows may be fetched at once even with a small budget, to keep a disk busy.
@@ -120,7 +122,7 @@ impl Admission {
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
             imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_PARTS) as usize)),
-            drafts: Arc::new(Semaphore::new(kibibytes_max as usize)),
+            drafts: Arc::new(Semaphore::new((kibibytes_max / DRAFT_PARTS) as usize)),
             fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
         }
     }
@@ -198,7 +200,9 @@ impl Admission {
     /// If the memory is not free now. Drafts that waited for each other would never end.
     pub(crate) fn grow(&self, draft: &mut Draft, bytes: usize) -> Result<(), Failure> {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let wanted = bytes.div_ceil(1024).min(self.kibibytes_max as usize);
+        let wanted = bytes
+            .div_ceil(1024)
+            .min((self.kibibytes_max / DRAFT_PARTS) as usize);
         if bytes <= SMALL_DRAFT_BYTES || wanted <= held {
             return Ok(());
         }
@@ -320,7 +324,7 @@ mod tests {
             ..LimitsSection::default()
         };
         let admission = Admission::new(&limits);
-        let mut drafts: Vec<_> = (0..4).map(|_| Draft::default()).collect();
+        let mut drafts: Vec<_> = (0..2).map(|_| Draft::default()).collect();
         for bytes in [1 << 20, 4 << 20, 2 << 20] {
             for draft in &mut drafts {
                 admission.grow(draft, bytes).unwrap();
