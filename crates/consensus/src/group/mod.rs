@@ -151,7 +151,7 @@ impl Group {
             stopping: stopping_receiver,
         };
         let rounds = LeaderRounds::start(&parts);
-        let barrier = Barrier::start(&parts, &rounds, &recovered);
+        let barrier = Barrier::start(&parts, &recovered);
         let pulse = Arc::new(Pulse::default());
         let peer_service = PeerService::new(parts, rounds, pulse.clone());
         let mut inner = Inner {

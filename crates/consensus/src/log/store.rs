@@ -26,7 +26,7 @@ use crate::disk::{codec, keys};
 use crate::log::change_count::ChangeCount;
 use crate::log::writer::{Done, LogWriter};
 use crate::runtime::others_first;
-use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
+use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
 /// One read for replication or apply stops after this many bytes.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -63,6 +63,8 @@ struct Log {
     /// this node has had a higher one, its directory was restored from an older copy. Truncated
     /// entries count as well, because this node was told to remove them.
     highest_index: Option<u64>,
+    /// The number of memberships that were appended since the log was opened.
+    memberships: u64,
     /// The index of the oldest entry, or of the next one if the log is empty.
     first: u64,
     /// The newest entries, without a gap, up to `last`.
@@ -224,6 +226,11 @@ impl LogStore {
     /// The term of the newest vote, durable or not.
     pub(crate) fn voted_term(&self) -> u64 {
         self.lock().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
+    /// A number that changes before any other member can read a new membership from this log.
+    pub(crate) fn memberships(&self) -> u64 {
+        self.lock().memberships
     }
 
     /// The last entry that was purged.
@@ -563,6 +570,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         for mut new in cached {
             new.ticket = ticket;
+            log.memberships += u64::from(matches!(new.entry.payload, Payload::Membership(_)));
             log.last = Some(new.entry.log_id);
             log.tail_bytes += new.bytes;
             log.tail.push_back(new);

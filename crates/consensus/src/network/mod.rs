@@ -27,6 +27,7 @@ pub(crate) mod stand_ins;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -421,9 +422,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
-/// Tells the rollback guard which entries this leader has committed, because a quorum holds those.
+/// Notes which entries this leader has committed, before the request is sent. The rollback guard
+/// learns that a quorum holds them. Reads must include them, because the member may show them.
 fn this_leader_committed(peers: &Peers, request: &AppendEntriesRequest<TypeConfig>) {
     if let Some(committed) = request.leader_commit {
+        peers.announced.fetch_max(committed.index, Ordering::SeqCst);
         peers
             .rollback_guard
             .committed(request.vote.leader_id.term, committed.index);

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,6 +102,8 @@ pub(crate) struct Peers {
     pub(crate) restraint: Restraint,
     /// The messages that only tell members of a commit.
     pub(crate) commit_notices: CommitNotices,
+    /// The highest log index that this node has told any member is committed.
+    pub(crate) announced: AtomicU64,
     /// The snapshots being sent to members.
     pub(crate) deliveries: Deliveries,
     /// The lost members in whose place this node answers openraft, while it ends a half-done change
@@ -146,6 +149,7 @@ impl Peers {
             fatal,
             transferring: Mutex::default(),
             commit_notices: CommitNotices::default(),
+            announced: AtomicU64::new(0),
             deliveries: Deliveries::default(),
             stand_ins: StandIns::default(),
             addresses: Mutex::default(),

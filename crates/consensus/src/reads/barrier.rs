@@ -6,13 +6,13 @@
 //! costs the same for one reader as for a thousand. The next round begins while the answers to the
 //! previous one are still on their way ([`Pace`]).
 //!
-//! There are two queues. [`LeaderRounds`](crate::reads::leader_rounds::LeaderRounds) runs the
-//! leader's quorum rounds, for its own readers and for followers. [`Barrier`] serves this node's
-//! readers. It asks the leader, which may be this node or another one, and waits until this node
-//! has applied the index. It also knows how old this node's state is at most. When a round began,
-//! no acknowledged entry had an index above the round's answer. So once that index is applied, the
-//! state is at most as old as the round. Only this node's clock measures that time, so network
-//! delays cannot falsify it.
+//! [`Barrier`] serves this node's readers. It asks the leader, or confirms that this node leads
+//! ([`OwnRounds`]), and waits until this node has applied the index.
+//!
+//! It also knows how old this node's state is at most. When a round began, no acknowledged entry
+//! had an index above the round's answer. So once that index is applied, the state is at most as
+//! old as the round. Only this node's clock measures that time, so network delays cannot falsify
+//! it.
 //!
 //! A failed round is retried. The retry also serves readers that have arrived since, and drops
 //! those that gave up. A reader whose index is still not applied after an election timeout asks for
@@ -44,9 +44,10 @@ use crate::metric_definitions::{BARRIER_BATCH_READERS, BARRIER_ROUND_READERS, BA
 use crate::network::convert;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
-use crate::reads::leader_rounds::{LeaderError, LeaderRounds};
+use crate::reads::own_rounds::OwnRounds;
 use crate::reads::pace::Pace;
-use crate::runtime::{Shared, stopped, timeout, timeout_at};
+use crate::reads::standing::LeaderError;
+use crate::runtime::{Shared, others_first, stopped, timeout, timeout_at};
 use crate::status::ReadPoint;
 use crate::trace;
 
@@ -134,18 +135,14 @@ pub(crate) struct Barrier {
 }
 
 impl Barrier {
-    pub(crate) fn start(
-        parts: &GroupParts,
-        rounds: &LeaderRounds,
-        recovered: &watch::Receiver<bool>,
-    ) -> Self {
+    pub(crate) fn start(parts: &GroupParts, recovered: &watch::Receiver<bool>) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         let points: Arc<Mutex<Points>> = Arc::default();
         let peers = &parts.peers;
         let task = Rounds {
             raft: parts.raft.clone(),
             log: parts.log.clone(),
-            rounds: rounds.clone(),
+            rounds: OwnRounds::new(parts),
             peers: peers.clone(),
             streams: Mutex::default(),
             pace: Mutex::default(),
@@ -254,7 +251,7 @@ struct LeaderStream {
 struct Rounds {
     raft: Raft,
     log: LogStore,
-    rounds: LeaderRounds,
+    rounds: OwnRounds,
     peers: Arc<Peers>,
     /// The streams that no round is using.
     streams: Mutex<Vec<LeaderStream>>,
@@ -269,7 +266,7 @@ impl Rounds {
     /// Begins a round whenever readers wait and the pace allows it.
     async fn run(self) {
         let mut running = FuturesUnordered::new();
-        let mut began = Instant::now();
+        let (mut began, mut was_shared) = (Instant::now(), false);
         loop {
             let pace = *self.pace.lock();
             let next = async move {
@@ -285,7 +282,13 @@ impl Rounds {
                 biased;
                 Some(()) = running.next() => {}
                 readers = readers, if running.len() < pace.rounds() => {
-                    let Some(readers) = readers else { return };
+                    let Some(mut readers) = readers else { return };
+                    // On a busy node, others are about to join. A lone reader does not wait.
+                    if was_shared || !running.is_empty() {
+                        others_first().await;
+                        readers.extend(self.waiting.take_waiting());
+                    }
+                    was_shared = readers.len() > 1;
                     began = Instant::now();
                     running.push(self.serve(Readers(readers)));
                 }
@@ -380,20 +383,15 @@ impl Rounds {
             false => attempt_ttl(remaining, &self.peers.config),
         };
         match (leader, address) {
-            (Some(id), _) if id == self.peers.config.node_id => {
-                match timeout(ttl, self.rounds.join()).await {
-                    Ok(Ok(id)) => Ok(ReadPoint {
-                        index: id.index,
-                        term: Some(id.leader_id.term),
-                    }),
-                    Ok(Err(LeaderError::NotLeader(_))) => Err("this node has just lost leadership".into()),
-                    Ok(Err(LeaderError::Failed(why))) => Err(why),
-                    Err(_) => {
-                        reached!("barrier.quorum-silent");
-                        Err("no quorum confirmed this leader".into())
-                    }
+            (Some(id), _) if id == self.peers.config.node_id => match timeout(ttl, self.rounds.run()).await {
+                Ok(Ok(point)) => Ok(point),
+                Ok(Err(LeaderError::NotLeader(_))) => Err("this node has just lost leadership".into()),
+                Ok(Err(LeaderError::Failed(why))) => Err(why),
+                Err(_) => {
+                    reached!("barrier.quorum-silent");
+                    Err("no quorum confirmed this leader".into())
                 }
-            }
+            },
             (Some(_), _) if planted!("stale-follower-read") => {
                 let index = self.peers.applied.next_index().saturating_sub(1);
                 Ok(ReadPoint { index, term: None })

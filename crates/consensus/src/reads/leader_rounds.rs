@@ -22,20 +22,17 @@ use std::time::Duration;
 use holdfast_markers::{planted, reached};
 use holdfast_types::NodeId;
 use holdfast_wire::internal as wire;
-use openraft::async_runtime::WatchReceiver;
-use openraft::{RaftState, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::apply::Raft;
 use crate::config::PeerAddresses;
-use crate::fatal::FatalSink;
 use crate::group_parts::GroupParts;
 use crate::network::peers::{Peers, Purpose};
 use crate::network::request_stream::RequestStream;
+use crate::reads::standing::{Core, LeaderError, Standing};
 use crate::runtime::{Shared, stopped, timeout};
-use crate::type_config::{LogId, StoredMembership, TypeConfig};
+use crate::type_config::{LogId, StoredMembership};
 
 /// Number of rounds that run at once. With one, all readers would wait for the same answer, be
 /// served together and ask again together, so either the node or its clients would be idle. With
@@ -44,15 +41,6 @@ pub(crate) const ROUNDS_AT_ONCE: usize = 2;
 
 /// How long the leader waits for the voters it asked first before it asks the others too.
 const PATIENCE: Duration = Duration::from_millis(10);
-
-/// Why a leader's round failed.
-#[derive(Debug, Clone)]
-pub(crate) enum LeaderError {
-    /// This node is not the leader; the given node may be.
-    NotLeader(Option<NodeId>),
-    /// This node leads, but no quorum confirmed it or it is stopping.
-    Failed(String),
-}
 
 type LeaderReply = oneshot::Sender<Result<LogId, LeaderError>>;
 
@@ -64,7 +52,7 @@ pub(crate) struct Vouched {
     pub(crate) term: u64,
 }
 
-/// The leader's quorum rounds.
+/// The leader's quorum rounds for the readers of other members.
 #[derive(Clone)]
 pub(crate) struct LeaderRounds {
     queue: mpsc::UnboundedSender<LeaderReply>,
@@ -75,20 +63,10 @@ impl LeaderRounds {
     pub(crate) fn start(parts: &GroupParts) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel::<LeaderReply>();
         let peers = &parts.peers;
-        let core = Core {
-            raft: parts.raft.clone(),
-            node: peers.config.node_id,
-            fatal: peers.fatal.clone(),
-        };
+        let core = Core::of(parts);
         let waiting = Shared::new(waiting);
         for _ in 0..ROUNDS_AT_ONCE {
-            let rounds = Rounds {
-                core: core.clone(),
-                peers: peers.clone(),
-                number: 0,
-                membership: None,
-                voters: Vec::new(),
-            };
+            let rounds = Rounds::new(core.clone(), peers.clone());
             let serves = rounds.serve(waiting.clone(), parts.stopping.clone());
             tokio::spawn(peers.fatal.clone().guard("the leader's rounds", serves));
         }
@@ -96,7 +74,7 @@ impl LeaderRounds {
     }
 
     /// Waits for a round that begins after this call.
-    pub(crate) async fn join(&self) -> Result<LogId, LeaderError> {
+    async fn join(&self) -> Result<LogId, LeaderError> {
         let stopped = || LeaderError::Failed("this node is stopping".into());
         let (sender, receiver) = oneshot::channel();
         self.queue.send(sender).map_err(|_| stopped())?;
@@ -115,105 +93,8 @@ impl LeaderRounds {
     }
 }
 
-/// Access to Raft's state, to ask whether this node leads.
-#[derive(Clone)]
-struct Core {
-    raft: Raft,
-    node: NodeId,
-    fatal: FatalSink,
-}
-
-impl Core {
-    /// Whether this node still leads according to Raft's metrics, which may lag slightly.
-    fn seems_to_lead(&self, term: u64) -> bool {
-        let receiver = self.raft.metrics();
-        let metrics = receiver.borrow_watched();
-        metrics.current_term == term && metrics.current_leader == Some(self.node)
-    }
-
-    /// The state of this node as a leader, at a moment after the call. An error if it does not
-    /// lead.
-    async fn standing(&self) -> Result<Standing, LeaderError> {
-        let node = self.node;
-        // openraft's `with_raft_state` logs an error for each caller that has given up.
-        let (answer, answered) = oneshot::channel();
-        let asked = async {
-            let ask = move |state: &RaftState<TypeConfig>| drop(answer.send(Standing::of(state, node)));
-            self.raft
-                .external_request(ask)
-                .await
-                .map_err(|error| error.to_string())?;
-            answered.await.map_err(|_| "Raft has stopped".to_owned())
-        };
-        match self.fatal.unless_failed(asked).await {
-            Some(Ok(Some(standing))) => Ok(standing),
-            Some(Ok(None)) => {
-                reached!("barrier.deposed");
-                let leader = self.raft.metrics().borrow_watched().current_leader;
-                Err(LeaderError::NotLeader(leader.filter(|leader| *leader != node)))
-            }
-            Some(Err(error)) => Err(LeaderError::Failed(error)),
-            None => Err(LeaderError::Failed("this node has failed".into())),
-        }
-    }
-}
-
-/// The state of a leader at one moment.
-struct Standing {
-    term: u64,
-    /// At that moment, no node had applied or acknowledged an entry after this one. So a state that
-    /// includes this entry is up to date.
-    read: LogId,
-    membership: Arc<StoredMembership>,
-}
-
-impl Standing {
-    /// The state of `node` as a leader, or `None` if it does not lead.
-    fn of(state: &RaftState<TypeConfig>, node: NodeId) -> Option<Self> {
-        let vote = state.vote_ref();
-        let leads = state.server_state == ServerState::Leader && vote.committed;
-        if !leads || vote.leader_id.voted_for != node {
-            return None;
-        }
-        let term = vote.leader_id.term;
-        // The leader knows everything that earlier leaders committed only once the first entry of
-        // its own term is committed, because that entry comes after theirs. Until then, its last
-        // entry is used.
-        let committed = state
-            .cluster_committed()
-            .filter(|id| id.leader_id.term == term || planted!("read-before-own-entry-committed"));
-        Some(Standing {
-            term,
-            read: *committed.or(state.log_ids.last())?,
-            membership: state.membership_state.effective().clone(),
-        })
-    }
-
-    /// Whether a voter whose vote has this term confirms the leader, because it has not helped to
-    /// elect a later one.
-    fn is_confirmed_by(&self, voted_term: u64) -> bool {
-        voted_term <= self.term || planted!("later-vote-overlooked")
-    }
-
-    fn is_quorum(&self, nodes: &[NodeId]) -> bool {
-        self.is_quorum_of(|id| nodes.contains(id))
-    }
-
-    /// Whether the voters other than `nodes` are enough for a quorum.
-    fn can_be_confirmed_without(&self, nodes: &[NodeId]) -> bool {
-        self.is_quorum_of(|id| !nodes.contains(id))
-    }
-
-    fn is_quorum_of(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
-        let configs = self.membership.get_joint_config();
-        configs.iter().all(|config| {
-            let counted = config.iter().filter(|id| counts(id)).count();
-            counted * 2 > config.len()
-        })
-    }
-}
-
-struct Rounds {
+/// Runs one round at a time, with its own streams.
+pub(super) struct Rounds {
     core: Core,
     peers: Arc<Peers>,
     /// The number of the last round.
@@ -225,6 +106,16 @@ struct Rounds {
 }
 
 impl Rounds {
+    pub(super) fn new(core: Core, peers: Arc<Peers>) -> Self {
+        Rounds {
+            core,
+            peers,
+            number: 0,
+            membership: None,
+            voters: Vec::new(),
+        }
+    }
+
     /// Runs one round after another, each for all readers that wait when it begins.
     async fn serve(mut self, waiting: Shared<LeaderReply>, stopping: watch::Receiver<bool>) {
         let mut stopped = std::pin::pin!(stopped(stopping));
@@ -263,6 +154,11 @@ impl Rounds {
             self.voters.clear();
         }
         let standing = standing?;
+        self.confirm(&standing).await.map(|()| standing.read)
+    }
+
+    /// Waits until a quorum has said that no later leader was elected before this call.
+    pub(super) async fn confirm(&mut self, standing: &Standing) -> Result<(), LeaderError> {
         self.number += 1;
         self.meet(&standing.membership);
 
@@ -325,7 +221,7 @@ impl Rounds {
                 }
             }
         }
-        Ok(standing.read)
+        Ok(())
     }
 
     /// Sets `voters` to the voters of `membership`, and keeps the streams that are open to them.
@@ -429,60 +325,4 @@ async fn answer(voters: &mut [Voter], round: u64) -> (usize, Result<u64, Status>
         Poll::Pending
     })
     .await
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
-    use super::*;
-    use crate::type_config::{Membership, log_id};
-
-    fn leading(term: u64, configs: &[&[NodeId]]) -> Standing {
-        let sets: Vec<BTreeSet<NodeId>> = configs
-            .iter()
-            .map(|config| config.iter().copied().collect())
-            .collect();
-        let nodes: BTreeMap<NodeId, PeerAddresses> =
-            (1..=9).map(|id| (id, PeerAddresses::default())).collect();
-        let membership = Membership::new(sets, nodes).unwrap();
-        Standing {
-            term,
-            read: log_id(term, 5),
-            membership: Arc::new(StoredMembership::new(Some(log_id(1, 1)), membership)),
-        }
-    }
-
-    #[test]
-    fn a_quorum_is_a_majority_of_each_config_and_learners_do_not_count() {
-        let three = leading(2, &[&[1, 2, 3]]);
-        assert!(three.is_quorum(&[1, 3]) && !three.is_quorum(&[1]));
-        assert!(!three.is_quorum(&[1, 8, 9]), "learners");
-        assert!(!three.is_quorum(&[1, 1]), "twice the same");
-        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
-        assert!(!joint.is_quorum(&[1, 2]) && !joint.is_quorum(&[3, 4]));
-        assert!(joint.is_quorum(&[1, 3, 4]));
-        assert!(leading(2, &[&[1]]).is_quorum(&[1]), "alone");
-        assert!(
-            !leading(2, &[&[2, 3]]).is_quorum(&[1]),
-            "a leader that is being removed"
-        );
-    }
-
-    #[test]
-    fn when_a_quorum_has_voted_later_the_others_cannot_confirm() {
-        let three = leading(2, &[&[1, 2, 3]]);
-        assert!(three.can_be_confirmed_without(&[2]), "it may have been cut off");
-        assert!(!three.can_be_confirmed_without(&[2, 3]));
-        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
-        assert!(joint.can_be_confirmed_without(&[3]));
-        assert!(!joint.can_be_confirmed_without(&[4, 5]));
-    }
-
-    #[test]
-    fn a_node_that_has_voted_in_a_later_term_does_not_confirm() {
-        let leader = leading(7, &[&[1, 2, 3]]);
-        assert!(leader.is_confirmed_by(7) && leader.is_confirmed_by(6));
-        assert!(!leader.is_confirmed_by(8));
-    }
 }

@@ -1,0 +1,99 @@
+//! The leader's quorum rounds for its own readers.
+//!
+//! Each hand-over to another task may wake a thread, which a lone reader waits for. So the barrier's
+//! task runs these rounds itself, and most of them do not ask Raft's task for the [`Standing`]. The
+//! last one still holds if this node has neither voted in a later term nor appended a membership.
+//! Only the commit index may be higher. Callers have seen an entry only if this node has applied it,
+//! or has told another member of its commit. Both are known here before any caller can see it.
+//!
+//! That is no lease: a quorum confirms each round.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_markers::{planted, reached};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::group_parts::GroupParts;
+use crate::log::store::LogStore;
+use crate::network::peers::Peers;
+use crate::reads::leader_rounds::{ROUNDS_AT_ONCE, Rounds};
+use crate::reads::standing::{Core, LeaderError, Standing};
+use crate::status::ReadPoint;
+
+/// Raft's task is asked again after this long, so that a node whose Raft has stopped does not seem
+/// to lead. No read relies on this time.
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+
+pub(super) struct OwnRounds {
+    core: Core,
+    log: LogStore,
+    peers: Arc<Peers>,
+    /// Those that run no round. One whose round is dropped is dropped with it, so no later round
+    /// gets its answers.
+    idle: Mutex<Vec<Rounds>>,
+    last: Mutex<Option<Known>>,
+}
+
+/// An answer of Raft's task.
+struct Known {
+    standing: Standing,
+    /// [`LogStore::memberships`] before Raft was asked.
+    memberships: u64,
+    asked: Instant,
+}
+
+impl OwnRounds {
+    pub(super) fn new(parts: &GroupParts) -> Self {
+        OwnRounds {
+            core: Core::of(parts),
+            log: parts.log.clone(),
+            peers: parts.peers.clone(),
+            idle: Mutex::default(),
+            last: Mutex::default(),
+        }
+    }
+
+    /// Returns what a read on this node must wait for if it began before this call.
+    pub(super) async fn run(&self) -> Result<ReadPoint, LeaderError> {
+        let standing = self.standing().await?;
+        let announced = match planted!("announced-commit-overlooked") {
+            true => 0,
+            false => self.peers.announced.load(Ordering::SeqCst),
+        };
+        let applied = self.peers.applied.next_index().saturating_sub(1);
+        let idle = self.idle.lock().pop();
+        let mut rounds = idle.unwrap_or_else(|| Rounds::new(self.core.clone(), self.peers.clone()));
+        let confirmed = rounds.confirm(&standing).await;
+        let mut idle = self.idle.lock();
+        idle.truncate(ROUNDS_AT_ONCE - 1);
+        idle.push(rounds);
+        confirmed.map(|()| ReadPoint {
+            index: standing.read.index.max(announced).max(applied),
+            term: Some(standing.read.leader_id.term),
+        })
+    }
+
+    /// The term and the voters at a moment after the call, and a commit index that may be older.
+    async fn standing(&self) -> Result<Standing, LeaderError> {
+        let (term, memberships, asked) = (self.log.voted_term(), self.log.memberships(), Instant::now());
+        let holds = |known: &&Known| {
+            known.standing.is_settled
+                && (known.standing.term, known.memberships) == (term, memberships)
+                && asked < known.asked + ASK_AGAIN
+        };
+        if let Some(known) = self.last.lock().as_ref().filter(holds) {
+            reached!("barrier.standing-known");
+            return Ok(known.standing.clone());
+        }
+        let standing = self.core.standing().await?;
+        *self.last.lock() = Some(Known {
+            standing: standing.clone(),
+            memberships,
+            asked,
+        });
+        Ok(standing)
+    }
+}

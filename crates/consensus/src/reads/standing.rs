@@ -1,0 +1,191 @@
+//! What Raft knows of this node as a leader: its term, its commit index and its voters.
+
+use std::sync::Arc;
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftState, ServerState};
+use tokio::sync::oneshot;
+
+use crate::apply::Raft;
+use crate::fatal::FatalSink;
+use crate::group_parts::GroupParts;
+use crate::type_config::{LogId, StoredMembership, TypeConfig};
+
+/// Why a leader's round failed.
+#[derive(Debug, Clone)]
+pub(crate) enum LeaderError {
+    /// This node is not the leader; the given node may be.
+    NotLeader(Option<NodeId>),
+    /// This node leads, but no quorum confirmed it or it is stopping.
+    Failed(String),
+}
+
+/// Access to Raft's state, to ask whether this node leads.
+#[derive(Clone)]
+pub(super) struct Core {
+    raft: Raft,
+    pub(super) node: NodeId,
+    fatal: FatalSink,
+}
+
+impl Core {
+    pub(super) fn of(parts: &GroupParts) -> Self {
+        Core {
+            raft: parts.raft.clone(),
+            node: parts.peers.config.node_id,
+            fatal: parts.peers.fatal.clone(),
+        }
+    }
+
+    /// Whether this node still leads according to Raft's metrics, which may lag slightly.
+    pub(super) fn seems_to_lead(&self, term: u64) -> bool {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        metrics.current_term == term && metrics.current_leader == Some(self.node)
+    }
+
+    /// The state of this node as a leader, at a moment after the call. An error if it does not
+    /// lead.
+    pub(super) async fn standing(&self) -> Result<Standing, LeaderError> {
+        let node = self.node;
+        // openraft's `with_raft_state` logs an error for each caller that has given up.
+        let (answer, answered) = oneshot::channel();
+        let asked = async {
+            let ask = move |state: &RaftState<TypeConfig>| drop(answer.send(Standing::of(state, node)));
+            self.raft
+                .external_request(ask)
+                .await
+                .map_err(|error| error.to_string())?;
+            answered.await.map_err(|_| "Raft has stopped".to_owned())
+        };
+        match self.fatal.unless_failed(asked).await {
+            Some(Ok(Some(standing))) => Ok(standing),
+            Some(Ok(None)) => {
+                reached!("barrier.deposed");
+                let leader = self.raft.metrics().borrow_watched().current_leader;
+                Err(LeaderError::NotLeader(leader.filter(|leader| *leader != node)))
+            }
+            Some(Err(error)) => Err(LeaderError::Failed(error)),
+            None => Err(LeaderError::Failed("this node has failed".into())),
+        }
+    }
+}
+
+/// The state of a leader at one moment.
+#[derive(Clone)]
+pub(super) struct Standing {
+    pub(super) term: u64,
+    /// At that moment, no node had applied or acknowledged an entry after this one. So a state that
+    /// includes this entry is up to date.
+    pub(super) read: LogId,
+    /// Whether `read` is committed, and of this term.
+    pub(super) is_settled: bool,
+    pub(super) membership: Arc<StoredMembership>,
+}
+
+impl Standing {
+    /// The state of `node` as a leader, or `None` if it does not lead.
+    fn of(state: &RaftState<TypeConfig>, node: NodeId) -> Option<Self> {
+        let vote = state.vote_ref();
+        let leads = state.server_state == ServerState::Leader && vote.committed;
+        if !leads || vote.leader_id.voted_for != node {
+            return None;
+        }
+        let term = vote.leader_id.term;
+        // The leader knows everything that earlier leaders committed only once the first entry of
+        // its own term is committed, because that entry comes after theirs. Until then, its last
+        // entry is used.
+        let committed = state
+            .cluster_committed()
+            .filter(|id| id.leader_id.term == term || planted!("read-before-own-entry-committed"));
+        Some(Standing {
+            term,
+            read: *committed.or(state.log_ids.last())?,
+            is_settled: committed.is_some(),
+            membership: state.membership_state.effective().clone(),
+        })
+    }
+
+    /// Whether a voter whose vote has this term confirms the leader, because it has not helped to
+    /// elect a later one.
+    pub(super) fn is_confirmed_by(&self, voted_term: u64) -> bool {
+        voted_term <= self.term || planted!("later-vote-overlooked")
+    }
+
+    pub(super) fn is_quorum(&self, nodes: &[NodeId]) -> bool {
+        self.is_quorum_of(|id| nodes.contains(id))
+    }
+
+    /// Whether the voters other than `nodes` are enough for a quorum.
+    pub(super) fn can_be_confirmed_without(&self, nodes: &[NodeId]) -> bool {
+        self.is_quorum_of(|id| !nodes.contains(id))
+    }
+
+    fn is_quorum_of(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
+        let configs = self.membership.get_joint_config();
+        configs.iter().all(|config| {
+            let counted = config.iter().filter(|id| counts(id)).count();
+            counted * 2 > config.len()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+    use crate::config::PeerAddresses;
+    use crate::type_config::{Membership, log_id};
+
+    fn leading(term: u64, configs: &[&[NodeId]]) -> Standing {
+        let sets: Vec<BTreeSet<NodeId>> = configs
+            .iter()
+            .map(|config| config.iter().copied().collect())
+            .collect();
+        let nodes: BTreeMap<NodeId, PeerAddresses> =
+            (1..=9).map(|id| (id, PeerAddresses::default())).collect();
+        let membership = Membership::new(sets, nodes).unwrap();
+        Standing {
+            term,
+            read: log_id(term, 5),
+            is_settled: true,
+            membership: Arc::new(StoredMembership::new(Some(log_id(1, 1)), membership)),
+        }
+    }
+
+    #[test]
+    fn a_quorum_is_a_majority_of_each_config_and_learners_do_not_count() {
+        let three = leading(2, &[&[1, 2, 3]]);
+        assert!(three.is_quorum(&[1, 3]) && !three.is_quorum(&[1]));
+        assert!(!three.is_quorum(&[1, 8, 9]), "learners");
+        assert!(!three.is_quorum(&[1, 1]), "twice the same");
+        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
+        assert!(!joint.is_quorum(&[1, 2]) && !joint.is_quorum(&[3, 4]));
+        assert!(joint.is_quorum(&[1, 3, 4]));
+        assert!(leading(2, &[&[1]]).is_quorum(&[1]), "alone");
+        assert!(
+            !leading(2, &[&[2, 3]]).is_quorum(&[1]),
+            "a leader that is being removed"
+        );
+    }
+
+    #[test]
+    fn when_a_quorum_has_voted_later_the_others_cannot_confirm() {
+        let three = leading(2, &[&[1, 2, 3]]);
+        assert!(three.can_be_confirmed_without(&[2]), "it may have been cut off");
+        assert!(!three.can_be_confirmed_without(&[2, 3]));
+        let joint = leading(2, &[&[1, 2, 3], &[3, 4, 5]]);
+        assert!(joint.can_be_confirmed_without(&[3]));
+        assert!(!joint.can_be_confirmed_without(&[4, 5]));
+    }
+
+    #[test]
+    fn a_node_that_has_voted_in_a_later_term_does_not_confirm() {
+        let leader = leading(7, &[&[1, 2, 3]]);
+        assert!(leader.is_confirmed_by(7) && leader.is_confirmed_by(6));
+        assert!(!leader.is_confirmed_by(8));
+    }
+}
