@@ -40,7 +40,9 @@ pub(super) async fn look_up(
 ) -> Result<v1::BatchLookupAccountsResponse, Failure> {
     let mut again = true;
     loop {
-        let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline).await?;
+        let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
+            .await?
+            .for_mask(Some(&read.mask));
         if let Some(results) = results(&fresh, &read, again).await? {
             return Ok(v1::BatchLookupAccountsResponse {
                 results,

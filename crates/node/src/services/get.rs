@@ -31,7 +31,9 @@ impl Read for v1::GetAccountRequest {
 
     async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
         let read = reads::get_account(self)?;
-        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
+            .await?
+            .for_mask(Some(&read.mask));
         let account = match copied(&fresh, &read.account, &read.mask) {
             Some(account) => account,
             None => {
@@ -58,7 +60,9 @@ impl Read for v1::BatchGetAccountsRequest {
 
     async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
         let read = reads::batch_get_accounts(self)?;
-        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
+            .await?
+            .for_mask(Some(&read.mask));
         let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
         let name = |id| messages::account_name(&fresh.realm().id, id);
         let mut answer = Encoded::from(v1::BatchGetAccountsResponse {

@@ -12,7 +12,9 @@ use holdfast_accounts::Versioned;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::RowView;
+use holdfast_storage::schema::account::Detail;
 use holdfast_types::{Millis, Realm, RealmId};
+use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::status::{OutcomeView, Problem};
 use parking_lot::Mutex;
@@ -37,6 +39,8 @@ pub(crate) struct FreshRows<'s> {
     pub(crate) view: Arc<dyn View>,
     /// The index of the last log entry that the rows reflect.
     pub(crate) index: u64,
+    /// How much of each account is decoded.
+    detail: Detail,
     /// How much of the rows the call may have kept, bytes.
     kept: AtomicUsize,
     draft: Mutex<Draft>,
@@ -57,12 +61,23 @@ pub(crate) async fn fresh_rows<'s>(
         realm: realms::by_name(shard, &view, realm)?,
         view,
         index,
+        detail: Detail::Whole,
         kept: AtomicUsize::new(0),
         draft: Mutex::default(),
     })
 }
 
 impl FreshRows<'_> {
+    /// The same rows, for an answer whose accounts have this mask. `None`: it has no accounts.
+    /// Their attributes are decoded only if the answer needs them.
+    pub(crate) fn for_mask(self, mask: Option<&ReadMask>) -> Self {
+        let detail = match mask.is_some_and(ReadMask::selects_attributes) {
+            true => Detail::Whole,
+            false => Detail::WithoutAttributes,
+        };
+        FreshRows { detail, ..self }
+    }
+
     pub(crate) fn realm(&self) -> &Realm {
         &self.realm.value
     }
@@ -79,7 +94,7 @@ impl FreshRows<'_> {
 
     /// The rows of this realm in a view.
     pub(crate) fn rows_in(&self, view: Arc<dyn View>) -> RowView {
-        self.shard.rows(view, self.realm.clone())
+        self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
     }
 
     /// The result of `read`. It may be called more than once, and may find rows missing that exist,

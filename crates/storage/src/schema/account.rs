@@ -12,6 +12,8 @@ use holdfast_types::{
     Account, AccountId, Attribute, AttributeValue, CanonicalIdentifier, Deletion, Family, Identifier, Millis,
     Realm, RealmNumber, RowKind, Slot, Verification,
 };
+use prost::encoding::{self, DecodeContext};
+use prost::{DecodeError, Message};
 
 use super::slotted::{self, Met};
 use super::{Damaged, PLACEMENT, bytes, identifier_kind, lifecycle, merge, message, row};
@@ -103,12 +105,42 @@ pub(super) fn encode_with(account: &Account, creation: Option<proto::Creation>) 
 
 /// Decodes the record of the account with this id.
 pub fn decode(id: AccountId, record: Bytes) -> Result<Account, Damaged> {
-    decode_body(id, message(FAMILY, record)?)
+    decode_body(id, message(FAMILY, record)?, Detail::Whole)
+}
+
+/// How much of an account is decoded. The rest is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// All that its state depends on, and no personal data.
+    Standing,
+    /// All but its attributes, which are most of a usual account.
+    WithoutAttributes,
+    /// Everything.
+    Whole,
+}
+
+/// The number of the field `attributes` in [`proto::AccountBody`].
+const ATTRIBUTES_FIELD: u32 = 5;
+
+fn without_attributes(mut bytes: Bytes) -> Result<proto::AccountBody, DecodeError> {
+    let (mut body, context) = (proto::AccountBody::default(), DecodeContext::default);
+    while !bytes.is_empty() {
+        match encoding::decode_key(&mut bytes)? {
+            (field @ ATTRIBUTES_FIELD, form) => encoding::skip_field(form, field, &mut bytes, context())?,
+            (field, form) => body.merge_field(field, form, &mut bytes, context())?,
+        }
+    }
+    Ok(body)
 }
 
 /// Decodes the body of an account, whose header is decoded already.
-fn decode_body(id: AccountId, header: proto::Account) -> Result<Account, Damaged> {
-    let body: proto::AccountBody = message(FAMILY, header.body)?;
+fn decode_body(id: AccountId, header: proto::Account, detail: Detail) -> Result<Account, Damaged> {
+    let body = match detail {
+        Detail::Standing => Ok(proto::AccountBody::default()),
+        Detail::WithoutAttributes => without_attributes(header.body),
+        Detail::Whole => proto::AccountBody::decode(header.body),
+    };
+    let body = body.map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
     Ok(Account {
         id,
         revision: header.revision,
@@ -145,7 +177,7 @@ fn decode_body(id: AccountId, header: proto::Account) -> Result<Account, Damaged
 
 /// Decodes the stored row of the account with this id.
 pub(super) fn read(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned<Account>, Damaged> {
-    read_body(id, read_header(key, value)?)
+    read_body(id, read_header(key, value)?, Detail::Whole)
 }
 
 /// An account whose header is decoded. Its body is still encoded.
@@ -157,9 +189,13 @@ pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<Header, Damaged> 
 }
 
 /// Decodes the rest of a stored value.
-pub(super) fn read_body(id: AccountId, header: Header) -> Result<Versioned<Account>, Damaged> {
+pub(super) fn read_body(
+    id: AccountId,
+    header: Header,
+    detail: Detail,
+) -> Result<Versioned<Account>, Damaged> {
     let Versioned { value, stamp } = header;
-    let value = decode_body(id, value)?;
+    let value = decode_body(id, value, detail)?;
     Ok(Versioned { value, stamp })
 }
 
@@ -312,6 +348,15 @@ mod tests {
     use crate::schema::arbitrary::{self, account, account_id, hex};
 
     proptest! {
+        #[test]
+        fn a_part_of_an_account_is_the_same_as_in_the_whole(whole in account()) {
+            let header: proto::Account = message(FAMILY, encode(&whole)).unwrap();
+            let part = |detail| decode_body(whole.id.clone(), header.clone(), detail).unwrap();
+            let expected = Account { attributes: BTreeMap::new(), ..whole.clone() };
+            prop_assert_eq!(part(Detail::WithoutAttributes), expected);
+            prop_assert_eq!(part(Detail::Standing).state(), whole.state());
+        }
+
         #[test]
         fn records_round_trip(account in account()) {
             prop_assert_eq!(decode(account.id.clone(), encode(&account)), Ok(account));

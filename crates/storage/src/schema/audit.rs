@@ -79,8 +79,8 @@ pub fn expired(
     let mut deletes = Vec::new();
     for row in rows(view, kind, Direction::Forward).take(limit) {
         let row = row?;
-        let (place, records) = read(&row)?;
-        if place.time >= oldest && end.saturating_sub(records.bytes_before) <= bytes_max {
+        let (place, Position { bytes_before }) = read(&row)?;
+        if place.time >= oldest && end.saturating_sub(bytes_before) <= bytes_max {
             break;
         }
         deletes.push(row::delete(KIND, row.0));
@@ -110,7 +110,7 @@ pub fn oldest(view: &dyn View, kind: AuditKind) -> Result<Option<Millis>, Engine
     let Some(row) = rows(view, kind, Direction::Forward).next() else {
         return Ok(None);
     };
-    Ok(Some(read(&row?)?.0.time))
+    Ok(Some(read::<Position>(&row?)?.0.time))
 }
 
 /// All rows of a kind.
@@ -137,13 +137,21 @@ fn bytes_stored(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     let mut stored: u64 = 0;
     for row in rows(view, kind, Direction::Backward).take(LAST_STORED) {
         let row = row?;
-        let (_, records) = read(&row)?;
-        stored = stored.max(records.bytes_before + (row.0.len() + row.1.len()) as u64);
+        let (_, Position { bytes_before }) = read(&row)?;
+        stored = stored.max(bytes_before + (row.0.len() + row.1.len()) as u64);
     }
     Ok(stored)
 }
 
-fn read((key, value): &Row) -> Result<(AuditPlace, proto::AuditRecords), Damaged> {
+/// [`proto::AuditRecords`] without the records. Each new row needs this of many others, and
+/// decoding their records would cost more than the calls that they record.
+#[derive(prost::Message)]
+struct Position {
+    #[prost(uint64, tag = "2")]
+    bytes_before: u64,
+}
+
+fn read<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPlace, M), Damaged> {
     let place = place(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let records = row::open(KIND, key, value, |record| message(FAMILY, record))?;
     Ok((place, records.value))
@@ -275,7 +283,7 @@ mod tests {
     proptest! {
         #[test]
         fn damage_never_panics(key in any::<Vec<u8>>(), record in any::<Vec<u8>>()) {
-            let _ = read(&(key.into(), record.clone().into()));
+            let _ = read::<proto::AuditRecords>(&(key.into(), record.clone().into()));
             let _ = check(&record.into());
         }
     }

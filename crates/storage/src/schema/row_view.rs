@@ -11,7 +11,7 @@ use holdfast_machine::State;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
 
-use super::account::Header;
+use super::account::{Detail, Header};
 use super::creation::Creations;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
@@ -34,6 +34,8 @@ pub struct RowView {
     feature_level: u32,
     /// Opens sealed rows.
     keyring: Option<Arc<Keyring>>,
+    /// How much of each account is decoded.
+    detail: Detail,
 }
 
 /// Storage keys by row. There are only a few, so a list is the fastest map.
@@ -51,7 +53,13 @@ impl RowView {
             creations: None,
             feature_level: 1,
             keyring: None,
+            detail: Detail::Whole,
         }
+    }
+
+    /// Makes the view leave out a part of each account.
+    pub fn with_detail(self, detail: Detail) -> Self {
+        RowView { detail, ..self }
     }
 
     /// Lets the view read sealed rows. Otherwise such a read fails with [`EngineError::Locked`].
@@ -70,6 +78,7 @@ impl RowView {
             keys: Some(Mutex::default()),
             creations: Some(Creations::at(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
+            detail: Detail::Whole,
             ..self
         }
     }
@@ -190,6 +199,15 @@ impl RowView {
         Ok(account)
     }
 
+    fn account_with(
+        &self,
+        id: &AccountId,
+        detail: Detail,
+    ) -> Result<Option<Versioned<Account>>, EngineError> {
+        let read = |header| account::read_body(id.clone(), header, detail);
+        Ok(self.account_header(id)?.map(read).transpose()?)
+    }
+
     /// The realm, with the stamp that its row had when it was read.
     pub(super) fn realm_as_read(&self) -> &Versioned<Realm> {
         &self.realm
@@ -240,18 +258,11 @@ impl accounts::View for RowView {
     }
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        let header = self.account_header(id)?;
-        Ok(header
-            .map(|header| account::read_body(id.clone(), header))
-            .transpose()?)
+        self.account_with(id, self.detail)
     }
 
     fn standing(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        let Some(mut header) = self.account_header(id)? else {
-            return Ok(None);
-        };
-        header.value.body = Bytes::new();
-        Ok(Some(account::read_body(id.clone(), header)?))
+        self.account_with(id, Detail::Standing)
     }
 
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {

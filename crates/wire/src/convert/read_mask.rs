@@ -76,6 +76,11 @@ impl ReadMask {
         self.0.is_none()
     }
 
+    /// Whether the response contains any attributes.
+    pub fn selects_attributes(&self) -> bool {
+        (self.0.as_ref()).is_none_or(|paths| paths.fields.contains("attributes"))
+    }
+
     /// The account as the response contains it. Its name is always there, because callers match
     /// accounts by it.
     pub fn apply(&self, account: v1::Account) -> v1::Account {
