@@ -26,10 +26,12 @@ impl Deadline {
             .get(GRPC_TIMEOUT)
             .and_then(|value| value.to_str().ok())
             .and_then(parse_grpc_timeout);
-        let budget = given.map_or(default, |given| given.saturating_sub(way_back(given)).min(most));
-        Deadline {
-            at: Instant::now() + budget,
-        }
+        given.map_or_else(|| Self::after(default), |given| Self::of_caller(given, most))
+    }
+
+    /// The same for a caller that waits for `given` from now.
+    pub(crate) fn of_caller(given: Duration, most: Duration) -> Self {
+        Self::after(given.saturating_sub(way_back(given)).min(most))
     }
 
     /// A deadline this long from now.

@@ -94,14 +94,14 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    fn begin(now: Instant) -> Self {
+    fn begin(stage: Stage, now: Instant) -> Self {
         let mut steps = Steps {
             since: now,
             current: None,
             ended: Vec::new(),
             left_out: 0,
         };
-        steps.next(Stage::Prepare, now);
+        steps.next(stage, now);
         steps
     }
 
@@ -154,18 +154,15 @@ tokio::task_local! {
 impl Timeline {
     /// The timeline of a request that has just arrived.
     pub(crate) fn begin() -> Self {
-        Self::new(Instant::now(), None)
+        Self::begun(Stage::Prepare, Instant::now(), false)
     }
 
-    /// The same for a request that is exported, so that its steps are needed.
-    pub(crate) fn begin_with_steps() -> Self {
-        let now = Instant::now();
-        Self::new(now, Some(Steps::begin(now)))
-    }
-
-    fn new(since: Instant, steps: Option<Steps>) -> Self {
+    /// The timeline of a request that has been in `stage` since it arrived. One that `is_exported`
+    /// needs its steps.
+    pub(crate) fn begun(stage: Stage, since: Instant, is_exported: bool) -> Self {
+        let steps = is_exported.then(|| Steps::begin(stage, since));
         Timeline(Arc::new(Mutex::new(Times {
-            stage: Stage::Prepare,
+            stage,
             since,
             spent: [Duration::ZERO; Stage::ALL.len()],
             steps,
@@ -272,7 +269,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_steps_of_an_exported_request_follow_each_other() {
-        let timeline = Timeline::begin_with_steps();
+        let timeline = Timeline::begun(Stage::Prepare, Instant::now(), true);
         let forwarding = timeline.clone().follow(async { enter(Stage::Forward) }).await;
         for _ in 0..STEPS_MAX {
             timeline.enter(Stage::Latch);

@@ -15,7 +15,7 @@ use uuid::Uuid;
 pub(crate) const TRACEPARENT: &str = "traceparent";
 
 /// The metadata key for what `traceparent` has no place for.
-pub(crate) const TRACESTATE: &str = "tracestate";
+const TRACESTATE: &str = "tracestate";
 /// With this `tracestate`, the Rust client says that it only created the trace id, and exports
 /// nothing. Its "sampled" flag then means nothing, and its span does not exist.
 const UNDECIDED: &str = "holdfast=undecided";
@@ -37,7 +37,7 @@ pub(crate) struct TraceContext {
     /// Those of [`FLAGS`] that the caller set.
     flags: u8,
     /// Whether this node created the id, so that the caller does not know it yet.
-    pub(crate) drawn: bool,
+    drawn: bool,
     /// The span that this node exports for the request. `None`: it exports none.
     pub(crate) span: Option<SpanIds>,
 }
@@ -55,11 +55,16 @@ impl TraceContext {
     /// The caller's trace, or a new one. `sampling_ratio`: the share of requests that this node
     /// exports if their callers have not decided. `None`: this node exports no traces.
     pub(crate) fn of_call(metadata: &MetadataMap, sampling_ratio: Option<f64>) -> Self {
-        let given = text(metadata, TRACEPARENT).and_then(Self::parse);
+        let state = sampling_ratio.and_then(|_| text(metadata, TRACESTATE));
+        Self::of(text(metadata, TRACEPARENT), state, sampling_ratio)
+    }
+
+    /// The same for a call with this `traceparent` and `tracestate`.
+    pub(crate) fn of(parent: Option<&str>, state: Option<&str>, sampling_ratio: Option<f64>) -> Self {
+        let given = parent.and_then(Self::parse);
+        let is_decided = sampling_ratio.is_some() && state != Some(UNDECIDED);
         match (given, sampling_ratio) {
-            (Some((trace, parent)), Some(_)) if text(metadata, TRACESTATE) != Some(UNDECIDED) => {
-                trace.exported(Some(parent))
-            }
+            (Some((trace, parent)), _) if is_decided => trace.exported(Some(parent)),
             (given, Some(ratio)) => {
                 let mut trace = given.map_or_else(Self::fresh, |(trace, _)| trace);
                 trace.flags &= !SAMPLED;
@@ -133,6 +138,11 @@ impl TraceContext {
     /// span or a new id as parent.
     pub(crate) fn to_header(&self) -> String {
         self.header(self.span.map_or_else(new_span_id, |span| span.id), self.flags)
+    }
+
+    /// The `traceparent` for the caller, if it does not know the trace.
+    pub(crate) fn news(&self) -> Option<String> {
+        self.drawn.then(|| self.to_header())
     }
 
     /// The `traceparent` for the node to which this one forwards the request. `span_id`: the span

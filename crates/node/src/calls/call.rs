@@ -9,7 +9,7 @@ use holdfast_types::{Actor, Caller, FieldViolation, RealmId};
 use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
-use tonic::Request;
+use tonic::Extensions;
 use tonic::metadata::MetadataMap;
 
 use crate::base::deadline::Deadline;
@@ -17,7 +17,7 @@ use crate::base::trace::TraceContext;
 use crate::transport::{self, Presented, Shown, Tls};
 
 /// The metadata key with which a caller without a certificate gives its name.
-pub(crate) const CALLER: &str = "holdfast-caller";
+const CALLER: &str = "holdfast-caller";
 /// Maximum length of the name that a caller gives, bytes.
 const CALLER_BYTES_MAX: usize = 128;
 /// The name under which the cluster itself makes changes.
@@ -45,22 +45,20 @@ impl Call {
     ///
     /// # Errors
     /// If the name that the caller gives is not valid, or its certificate has no usable name.
-    pub(crate) fn of<T>(
+    pub(crate) fn of(
         tls: Option<&Tls>,
-        request: &Request<T>,
+        metadata: &MetadataMap,
+        connection: &Extensions,
         method: &Method,
         trace: &TraceContext,
     ) -> Result<Self, Problem> {
         Ok(Call {
-            caller: caller(
-                tls.map_or(Shown::NotAsked, |tls| tls.shown(request.extensions())),
-                request.metadata(),
-            )?,
+            caller: caller(tls.map_or(Shown::NotAsked, |tls| tls.shown(connection)), metadata)?,
             realm: None,
-            certificate: transport::caller_certificate(request.extensions()),
-            address: transport::caller_address(request.extensions()),
+            certificate: transport::caller_certificate(connection),
+            address: transport::caller_address(connection),
             trace: trace.clone(),
-            deadline: Deadline::of_call(request.metadata(), method.deadline, method.deadline_max),
+            deadline: Deadline::of_call(metadata, method.deadline, method.deadline_max),
         })
     }
 

@@ -25,7 +25,7 @@ use crate::shard::Shard;
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer
 /// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
-const PATIENCE: Duration = Duration::from_millis(50);
+pub(crate) const PATIENCE: Duration = Duration::from_millis(50);
 
 /// A read that any node can answer.
 pub(crate) trait Read: Forwardable {

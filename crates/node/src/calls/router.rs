@@ -99,7 +99,8 @@ pub(crate) async fn route<M: Mutation>(
             Some(leader) if leader != calls.node.id() => {
                 tokio::select! {
                     biased;
-                    result = forward(&calls.shard, leader, message, call) => result,
+                    // Boxed. Otherwise the leader would reserve memory for it in each change.
+                    result = Box::pin(forward(&calls.shard, leader, message, call)) => result,
                     // The leader may be frozen or cut off. Its successor can be asked if repeating
                     // the mutation is safe.
                     () = succeeded(&calls.shard, leader), if M::REPEATABLE => {

@@ -11,18 +11,29 @@ use std::time::{Duration, SystemTime};
 use holdfast_api::methods::{self, Method};
 use holdfast_wire::status::code_name;
 use tokio::time::Instant;
-use tonic::metadata::MetadataValue;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Response, Status};
 
 use crate::base::failure::Failure;
 use crate::base::spans::RequestSpans;
-use crate::base::stages::Timeline;
+use crate::base::stages::{Stage, Timeline};
 use crate::base::trace::{TRACEPARENT, TraceContext};
 use crate::calls::Calls;
 use crate::calls::slow_requests::Ended;
 use crate::metric_definitions::{
     RPC_DURATION_SECONDS, RPC_IN_FLIGHT, RPC_REQUESTS_TOTAL, SLOW_REQUESTS_TOTAL,
 };
+
+/// How a request has reached its handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// From its caller, just now.
+    Direct,
+    /// From another node.
+    Forwarded,
+    /// It is a read, which has waited for the barrier of its batch since this time.
+    Confirmed(Instant),
+}
 
 /// A request in progress. It ends when this is dropped, whether it was answered or given up.
 pub(crate) struct Running<'a> {
@@ -37,18 +48,18 @@ pub(crate) struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    /// `forwarded`: another node has forwarded the request to this one.
-    pub(crate) fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext, forwarded: bool) -> Self {
+    pub(crate) fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext, way: Way) -> Self {
+        let (stage, started) = match way {
+            Way::Confirmed(since) => (Stage::Confirm, since),
+            Way::Direct | Way::Forwarded => (Stage::Prepare, Instant::now()),
+        };
         Running {
             calls,
             method,
             trace,
-            forwarded,
-            started: Instant::now(),
-            timeline: match trace.span {
-                Some(_) => Timeline::begin_with_steps(),
-                None => Timeline::begin(),
-            },
+            forwarded: way == Way::Forwarded,
+            started,
+            timeline: Timeline::begun(stage, started, trace.span.is_some()),
             code: Code::Cancelled,
         }
     }
@@ -130,14 +141,14 @@ struct Observed<'a> {
 }
 
 impl<'a> Observed<'a> {
-    fn begin(calls: &'a Calls, method: &'static Method, trace: &'a TraceContext) -> Self {
+    fn begin(calls: &'a Calls, method: &'static Method, trace: &'a TraceContext, way: Way) -> Self {
         let series = Series::of(method);
         series.in_flight.increment(1);
         Observed {
             calls,
             method,
             series,
-            request: Running::begin(calls, method.name, trace, false),
+            request: Running::begin(calls, method.name, trace, way),
         }
     }
 }
@@ -166,30 +177,22 @@ impl Drop for Observed<'_> {
 }
 
 /// The response metadata with the leader's address. Clients can use it to save a hop.
-pub(crate) const LEADER: &str = "holdfast-leader";
+const LEADER: &str = "holdfast-leader";
 /// The response metadata with the maximum age of a stale read, milliseconds.
 pub(crate) const STALENESS: &str = "holdfast-staleness-ms";
 
-/// The metadata that the caller gets with the answer or the error.
-pub(crate) struct ResponseMetadata<L> {
-    /// The trace, if the caller does not know it.
-    pub(crate) traceparent: Option<String>,
-    /// The leader's address, if one is known.
-    pub(crate) leader: L,
-}
-
-/// Runs a call in its span and counts it.
+/// Runs a call in its span and counts it. The answer to a stale read gets its age.
 pub(crate) async fn observe<T>(
     calls: &Calls,
     method: &'static Method,
     trace: &TraceContext,
-    extra: ResponseMetadata<impl FnOnce() -> Option<String>>,
+    way: Way,
     call: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Response<T>, Status> {
     use tracing::Instrument;
 
     let span = span(method, trace);
-    let mut observed = Observed::begin(calls, method, trace);
+    let mut observed = Observed::begin(calls, method, trace, way);
     let call = observed.request.timeline.clone().follow(call);
     let result = call.instrument(span.clone()).await.map_err(Status::from);
     observed.request.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
@@ -209,26 +212,43 @@ pub(crate) async fn observe<T>(
         }
     }
     let mut answer = result.map(Response::new);
-    let metadata = match &mut answer {
-        Ok(response) => response.metadata_mut(),
-        Err(status) => status.metadata_mut(),
-    };
+    if let Some(age) = observed.request.timeline.staleness() {
+        let mut value = MetadataValue::from(age.as_micros().div_ceil(1_000) as u64);
+        value.set_sensitive(true);
+        metadata_of(&mut answer).insert(STALENESS, value);
+    }
+    answer
+}
+
+/// Tells the caller of the cluster and its leader, and of the trace if it does not know that yet.
+pub(crate) fn add_metadata<T>(
+    calls: &Calls,
+    method: &Method,
+    trace: &TraceContext,
+    answer: &mut Result<Response<T>, Status>,
+) {
+    let metadata = metadata_of(answer);
     calls.cluster.add_to(metadata);
-    if let Some(Ok(mut value)) = extra.traceparent.map(MetadataValue::try_from) {
+    if let Some(Ok(mut value)) = trace.news().map(MetadataValue::try_from) {
         // Each value occurs only once. `sensitive` keeps it out of the tables with which HTTP/2
         // compresses headers, where it would displace values that repeat.
         value.set_sensitive(true);
         metadata.insert(TRACEPARENT, value);
     }
-    if let Some(age) = observed.request.timeline.staleness() {
-        let mut value = MetadataValue::from(age.as_micros().div_ceil(1_000) as u64);
-        value.set_sensitive(true);
-        metadata.insert(STALENESS, value);
-    }
-    if let Some(value) = (extra.leader)().and_then(|leader| MetadataValue::try_from(leader).ok()) {
+    let leader = match method.is_on_client_port() {
+        true => calls.shard.leader_client_address(),
+        false => calls.shard.leader_admin_address(),
+    };
+    if let Some(Ok(value)) = leader.map(MetadataValue::try_from) {
         metadata.insert(LEADER, value);
     }
-    answer
+}
+
+fn metadata_of<T>(answer: &mut Result<Response<T>, Status>) -> &mut MetadataMap {
+    match answer {
+        Ok(response) => response.metadata_mut(),
+        Err(status) => status.metadata_mut(),
+    }
 }
 
 /// Account reads and writes get a span only at `debug`, because formatting thousands per second is

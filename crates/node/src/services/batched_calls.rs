@@ -1,51 +1,75 @@
 //! BatchService: calls of any batchable method, many in one request.
 //!
-//! Each call goes to the handler that would get it alone, with the batch's connection and caller.
-//! So no check can differ. The calls begin together, which lets them share a read barrier, reads of
-//! files and a log entry.
+//! Each call goes to the handler that would get it alone, with the batch's caller. So no check can
+//! differ. The changes begin together, which lets them share a log entry. The linearizable reads
+//! first wait for one barrier, with one permit. Then a read whose rows are in memory runs to its end
+//! at once, which costs far less than a hundred calls that are all under way.
 //!
 //! One task drives all calls to their end, however slowly the caller reads. A suspended call could
 //! hold a permit that others wait for. Instead, answers need memory until they are read.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared};
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use holdfast_api::methods::{Method, Rpc};
 use holdfast_api::{BATCH_ITEMS_MAX, decode_request};
-use holdfast_markers::reached;
+use holdfast_consensus::CatchUp;
+use holdfast_markers::{planted, reached};
 use holdfast_types::FieldViolation;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::batch_service_server::BatchService;
 use prost::Message;
 use tokio::sync::mpsc;
-use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
-use tonic::{Extensions, Request, Response, Status};
+use tokio::time::{Instant, timeout};
+use tonic::{Request, Response, Status};
 
 use super::Service;
+use crate::base::admission::Work;
 use crate::base::deadline::{self, Deadline};
-use crate::base::trace::{TRACEPARENT, TRACESTATE};
-use crate::calls::call::CALLER;
-use crate::calls::telemetry::{LEADER, STALENESS};
+use crate::base::failure::Failure;
+use crate::base::trace::TraceContext;
+use crate::calls::call::Call;
+use crate::calls::leader_reads;
+use crate::calls::telemetry::{STALENESS, Way};
+use crate::shard::Shard;
+use crate::shard::reads::{self, Passed};
 use crate::transport::{Backlog, Charge};
 
 /// An answer of up to this size is sent even if large ones have taken all their memory.
 const SMALL_BYTES: usize = 4 << 10;
 /// A message takes no more answers once it has this size. Most clients accept 4 MiB.
 const MESSAGE_BYTES: usize = 256 << 10;
+/// What a read that waits for the barrier counts as, beside its request.
+const WAITING_BYTES: usize = 512;
 
 type Answer = Result<Response<Bytes>, Status>;
 
 /// A method, and how its encoded requests are answered.
 struct Handler {
     method: &'static Method,
-    answer: fn(&Service, Request<Bytes>) -> BoxFuture<'_, Answer>,
+    answer: fn(&Batch, Carried) -> BoxFuture<'_, Answer>,
+}
+
+/// A call that has not begun.
+struct Carried {
+    request: Bytes,
+    call: Call,
+    /// How long after the batch's arrival it is answered in any case.
+    last_word: Duration,
+}
+
+/// What a handler gets in place of the metadata and the connection, as an extension of its request.
+#[derive(Clone)]
+pub(super) struct Batched {
+    pub(super) call: Call,
+    pub(super) way: Way,
 }
 
 /// The traits that [`Service`] implements.
@@ -61,11 +85,12 @@ static HANDLERS: LazyLock<HashMap<&str, Handler>> = LazyLock::new(|| {
         ($module:ident::$service:ident::$name:ident($request:ident)) => {
             add(Handler {
                 method: v1::$request::METHOD,
-                answer: |service, request| {
-                    Box::pin(async move {
-                        let response = servers::$module::$service::$name(service, decoded(request)?).await?;
-                        Ok(response.map(|message| message.encode_to_vec().into()))
-                    })
+                answer: |batch, carried| {
+                    Box::pin(
+                        batch.carry(carried, |service, request: Request<v1::$request>| {
+                            servers::$module::$service::$name(service, request)
+                        }),
+                    )
                 },
             });
         };
@@ -74,30 +99,20 @@ static HANDLERS: LazyLock<HashMap<&str, Handler>> = LazyLock::new(|| {
     all.into_iter().collect()
 });
 
-fn decoded<M: prost::Name + Default>(request: Request<Bytes>) -> Result<Request<M>, Status> {
-    let (metadata, extensions, bytes) = request.into_parts();
-    let message = decode_request(bytes).map_err(|status| Problem::from_transport(&status).to_status())?;
-    Ok(Request::from_parts(metadata, extensions, message))
-}
-
 #[tonic::async_trait]
 impl BatchService for Service {
     type BatchStream = BoxStream<'static, Result<v1::BatchResponse, Status>>;
 
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
-        let (caller, connection) = (
-            request.metadata().get(CALLER).cloned(),
-            request.extensions().clone(),
-        );
-        let backlog = Backlog::of(&connection);
+        let backlog = Backlog::of(request.extensions());
         let response = self.call(request, async |message: v1::BatchRequest, call, permit| {
             let calls = with_handlers(message.calls)?;
             let batch = Batch {
                 service: self.clone(),
-                caller,
-                connection,
+                barrier: barrier(self.shard.clone(), &call, calls.len()).boxed().shared(),
+                call,
+                arrived: Instant::now(),
                 backlog: backlog.clone(),
-                deadline: call.deadline,
             };
             // It gets at most one message for each call.
             let (sender, mut answers) = mpsc::unbounded_channel();
@@ -137,13 +152,33 @@ fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(&'static Handler, v
     calls.into_iter().enumerate().map(with_handler).collect()
 }
 
+/// The barrier of a batch with this many calls. `None`: each read must pass its own, and is then
+/// refused or passed to the leader as it would be alone.
+fn barrier(shard: Arc<Shard>, batch: &Call, calls: usize) -> impl Future<Output = Option<Passed>> + use<> {
+    let deadline = batch.deadline;
+    holdfast_consensus::traced(batch.trace.to_header(), async move {
+        let _permit = shard.admit(Work::Read, calls * WAITING_BYTES).ok()?;
+        if planted!("batch-skips-its-barrier") {
+            return Some(Ok(()));
+        }
+        let catch_up = CatchUp::default();
+        tokio::select! {
+            biased;
+            passed = catch_up.observe(reads::read_barrier(&shard, deadline)) => Some(passed),
+            () = catch_up.takes(leader_reads::PATIENCE), if !shard.leadership().is_me => None,
+        }
+    })
+}
+
 /// What the calls of a batch share.
 struct Batch {
     service: Service,
-    caller: Option<MetadataValue<Ascii>>,
-    connection: Extensions,
+    /// The call of the batch itself.
+    call: Call,
+    arrived: Instant,
+    /// It begins when the first read waits for it.
+    barrier: Shared<BoxFuture<'static, Option<Passed>>>,
     backlog: Backlog,
-    deadline: Deadline,
 }
 
 impl Batch {
@@ -155,13 +190,15 @@ impl Batch {
         reached!("batch.calls-carried");
         let mut running = FuturesUnordered::new();
         for (index, (handler, call)) in (0..).zip(calls) {
-            running.push(self.answer(handler, call).map(move |answer| (index, answer)));
+            running.push(self.answer(index, handler, call));
         }
         while let Some(first) = running.next().await {
             let (mut answers, mut bytes, mut next) = (Vec::new(), 0, Some(first));
             let mut memory = Vec::new();
-            while let Some((index, answer)) = next.take() {
-                let answer = within(&self.backlog, &mut memory, to_message(index, answer));
+            let leader = self.service.shard.leader_client_address().unwrap_or_default();
+            while let Some(mut answer) = next.take() {
+                answer.leader.clone_from(&leader);
+                let answer = within(&self.backlog, &mut memory, answer);
                 bytes += answer.encoded_len();
                 answers.push(answer);
                 if bytes < MESSAGE_BYTES {
@@ -174,39 +211,82 @@ impl Batch {
         }
     }
 
-    async fn answer(&self, handler: &'static Handler, call: v1::BatchedCall) -> Answer {
-        let mut metadata = MetadataMap::with_capacity(4);
-        // As alone, a trace that cannot be read counts as none.
-        let value = |text: String| MetadataValue::try_from(text).ok();
-        let given = [
-            (CALLER, self.caller.clone()),
-            (TRACEPARENT, value(call.traceparent)),
-            (TRACESTATE, value(call.tracestate)),
-        ];
-        for (key, value) in given {
-            if let Some(value) = value {
-                metadata.insert(key, value);
-            }
-        }
-        let timeout = match call.timeout_ms {
+    fn answer(
+        &self,
+        index: u32,
+        handler: &'static Handler,
+        call: v1::BatchedCall,
+    ) -> impl Future<Output = v1::BatchedAnswer> {
+        let given = match call.timeout_ms {
             0 => handler.method.deadline,
             given => Duration::from_millis(given.into()),
         };
-        let timeout = timeout.min(self.deadline.left());
-        let mut request = Request::from_parts(metadata, self.connection.clone(), call.request);
-        request.set_timeout(timeout);
-        let answer = AssertUnwindSafe((handler.answer)(&self.service, request)).catch_unwind();
-        let problem = match tokio::time::timeout(deadline::last_word(timeout), answer).await {
-            Ok(Ok(answer)) => return answer,
-            Ok(Err(_)) => Problem::new(
-                Reason::Internal,
-                "the call has crashed; this is a bug in Holdfast, please report it",
-            )
-            .outcome(OutcomeView::Unknown),
-            Err(_) => Problem::deadline(OutcomeView::Unknown),
+        let given = given.min(self.call.deadline.at().saturating_duration_since(self.arrived));
+        let sampling_ratio = self.service.calls.sampling_ratio();
+        let trace = TraceContext::of(Some(&call.traceparent), Some(&call.tracestate), sampling_ratio);
+        let traceparent = trace.news().unwrap_or_default();
+        let carried = Carried {
+            request: call.request,
+            call: Call {
+                caller: self.call.caller.clone(),
+                realm: None,
+                certificate: self.call.certificate.clone(),
+                address: self.call.address,
+                trace,
+                deadline: Deadline::of_caller(given, handler.method.deadline_max),
+            },
+            last_word: deadline::last_word(given),
         };
-        Err(problem.to_status())
+        let answer = AssertUnwindSafe((handler.answer)(self, carried)).catch_unwind();
+        answer.map(move |answer| {
+            let answer = answer.unwrap_or_else(|_| {
+                let why = "the call has crashed; this is a bug in Holdfast, please report it";
+                Err(Problem::new(Reason::Internal, why)
+                    .outcome(OutcomeView::Unknown)
+                    .to_status())
+            });
+            v1::BatchedAnswer {
+                traceparent,
+                ..to_message(index, answer)
+            }
+        })
     }
+
+    /// Gives a call to the handler of its method.
+    async fn carry<M: Rpc + prost::Name + Default, R: Message>(
+        &self,
+        carried: Carried,
+        handle: fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>,
+    ) -> Answer {
+        let invalid = |status| Problem::from_transport(&status).to_status();
+        let mut message: M = decode_request(carried.request).map_err(invalid)?;
+        let (passed, way) = match message.consistency_mut() {
+            Some(consistency) if !is_stale(consistency.as_ref()) => (
+                self.pass(carried.call.deadline).await,
+                Way::Confirmed(self.arrived),
+            ),
+            _ => (None, Way::Direct),
+        };
+        let mut request = Request::new(message);
+        let call = carried.call;
+        request.extensions_mut().insert(Batched { call, way });
+        let response = reads::after_barrier(passed, handle(&self.service, request));
+        let response = timeout(carried.last_word.saturating_sub(self.arrived.elapsed()), response).await;
+        let response = response.map_err(|_| Problem::deadline(OutcomeView::Unknown).to_status())??;
+        Ok(response.map(|message| message.encode_to_vec().into()))
+    }
+
+    /// Waits for the barrier, for a read with this deadline.
+    async fn pass(&self, deadline: Deadline) -> Option<Passed> {
+        let late = |_| Some(Err(Failure::no_leader(reads::UNCONFIRMED)));
+        timeout(deadline.left(), self.barrier.clone())
+            .await
+            .unwrap_or_else(late)
+    }
+}
+
+fn is_stale(consistency: Option<&v1::Consistency>) -> bool {
+    consistency.is_some_and(|consistency| matches!(consistency.mode, Some(v1::consistency::Mode::Stale(_))))
 }
 
 /// The answer if there is room for it, or else a refusal.
@@ -223,17 +303,11 @@ fn within(backlog: &Backlog, memory: &mut Vec<Charge>, answer: v1::BatchedAnswer
 
 fn to_message(index: u32, answer: Answer) -> v1::BatchedAnswer {
     let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
-    let text = |key: &'static str| {
-        metadata
-            .get(key)
-            .and_then(|value| value.to_str().ok())
-            .unwrap_or_default()
-    };
     let message = v1::BatchedAnswer {
         index,
-        leader: text(LEADER).to_owned(),
-        staleness_ms: text(STALENESS).parse().ok(),
-        traceparent: text(TRACEPARENT).to_owned(),
+        staleness_ms: metadata
+            .get(STALENESS)
+            .and_then(|age| age.to_str().ok()?.parse().ok()),
         ..v1::BatchedAnswer::default()
     };
     match answer {

@@ -32,7 +32,7 @@ use crate::calls::call::Call;
 use crate::calls::forwardable::{Forwardable, for_each_step};
 use crate::calls::leader_reads::Read;
 use crate::calls::router::Mutation;
-use crate::calls::telemetry::Running;
+use crate::calls::telemetry::{Running, Way};
 use crate::calls::{Calls, access};
 use crate::members::{
     applying, fitness, joining, messages, numbering, rebuilding, removal, replicas, roster, zones,
@@ -58,7 +58,7 @@ impl ForwardService for Service {
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
-        let mut running = Running::begin(&self.calls, &message.method, &call.trace, true);
+        let mut running = Running::begin(&self.calls, &message.method, &call.trace, Way::Forwarded);
         let work = Box::pin(carry_out(&self.calls, &message.method, message.request, &call));
         let work = running.timeline.clone().follow(work);
         let ended = holdfast_consensus::traced(call.trace.to_header(), work)

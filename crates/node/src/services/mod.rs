@@ -43,6 +43,7 @@ use holdfast_types::Rejection;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tonic::{Request, Response, Status};
 
+use self::batched_calls::Batched;
 use crate::base::admission::{Permit, Work};
 use crate::base::failure::Failure;
 use crate::base::trace::TraceContext;
@@ -50,7 +51,7 @@ use crate::calls::access::shown::{Oversight, Shows};
 use crate::calls::call::Call;
 use crate::calls::leader_reads::{self, Read};
 use crate::calls::router::{self, Mutation};
-use crate::calls::telemetry::{ResponseMetadata, observe};
+use crate::calls::telemetry::{self, Way};
 use crate::calls::{Calls, access, audit};
 use crate::members::Members;
 use crate::node::Node;
@@ -84,65 +85,92 @@ impl Service {
 
     /// Runs a call: checks its caller, logs and counts it, and gives it a deadline and, if its
     /// method needs one, a permit.
-    async fn call<M, T, W>(
+    ///
+    /// This and the functions below are not `async`, or each would keep a copy of the request in
+    /// its future, and each future is copied into the one around it.
+    fn call<M, T, W>(
         &self,
         request: Request<M>,
         work: impl FnOnce(M, Call, Option<Permit>) -> W,
-    ) -> Result<Response<T>, Status>
+    ) -> impl Future<Output = Result<Response<T>, Status>>
     where
         M: Rpc,
         W: Future<Output = Result<T, Failure>>,
     {
         let method = M::METHOD;
-        self.calls.cluster.check(method, request.metadata())?;
-        let trace = TraceContext::of_call(request.metadata(), self.calls.sampling_ratio());
-        let mut beyond_share = None;
-        let body = async {
-            let mut call = Call::of(self.node.tls.as_ref(), &request, method, &trace)?;
-            call.realm = request.get_ref().realm();
-            let deadline = call.deadline;
-            if deadline.passed() {
-                // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
-                return Err(Failure::from(Problem::deadline(OutcomeView::NotApplied)));
+        let (metadata, mut extensions, message) = request.into_parts();
+        let batched = extensions.remove::<Batched>();
+        let is_alone = batched.is_none();
+        let (trace, way, call) = match batched {
+            Some(Batched { call, way }) => (call.trace.clone(), way, Ok(call)),
+            None => {
+                let trace = TraceContext::of_call(&metadata, self.calls.sampling_ratio());
+                let call = Call::of(self.node.tls.as_ref(), &metadata, &extensions, method, &trace);
+                (trace, Way::Direct, call)
             }
-            let begun = audit::Begun::new(method, &call, || request.get_ref().encode_to_vec());
-            let permit = match Work::of(method) {
-                Some(kind) => Some(self.shard.admit(kind, request.get_ref().encoded_len())?),
-                None => None,
-            };
-            let message = request.into_inner();
-            let weight = message.weight();
-            let work = || work(message, call, permit);
-            let unfinished = audit::Unfinished::new(&self.calls, &begun);
-            let ended = self.allowed(method, &begun.call, weight, work).await;
-            unfinished.finished();
-            let error = ended.as_ref().err().map(Failure::reason);
-            beyond_share = (error == Some(Reason::RateShareUsed)).then_some(deadline);
-            begun.ended(&self.calls, error, deadline).await;
-            // An answer may have waited seconds for its audit record.
-            if ended.is_ok()
-                && method.audit != holdfast_api::methods::Audit::Refusals
-                && Work::of(method).is_some()
-                && let Some(silence) = self.shard.silence()
-            {
-                return Err(silence);
+        };
+        let deadline = call.as_ref().ok().map(|call| call.deadline);
+        let body = self.calls.cluster.check(method, &metadata);
+        let body = body.map(|()| Box::pin(self.audited(message, call, way, work)));
+        async move {
+            let mut is_beyond_share = false;
+            let body = body?.map_err(|failure: Failure| {
+                is_beyond_share = failure.reason() == Reason::RateShareUsed;
+                failure.for_client(method.has_request_id())
+            });
+            let body = holdfast_consensus::traced(trace.to_header(), body);
+            let mut answer = telemetry::observe(&self.calls, method, &trace, way, body).await;
+            if is_alone {
+                telemetry::add_metadata(&self.calls, method, &trace, &mut answer);
             }
-            self.node.unless_failed(ended)
-        };
-        // Boxed. Otherwise each future around this one would reserve memory for another copy.
-        let body = Box::pin(body).map_err(|failure: Failure| failure.for_client(method.has_request_id()));
-        let header = trace.to_header();
-        let extra = ResponseMetadata {
-            traceparent: trace.drawn.then(|| header.clone()),
-            leader: || self.leader_for(method),
-        };
-        let body = holdfast_consensus::traced(header, body);
-        let answer = observe(&self.calls, method, &trace, extra, body).await;
-        if let Some(deadline) = beyond_share {
-            // The call has no permit any more, and the wait does not count as this node's latency.
-            Box::pin(self.calls.rates.hold_refusal(deadline)).await;
+            if let Some(deadline) = deadline.filter(|_| is_beyond_share) {
+                // The call has no permit any more, and the wait does not count as this node's
+                // latency.
+                Box::pin(self.calls.rates.hold_refusal(deadline)).await;
+            }
+            answer
         }
-        answer
+    }
+
+    /// Runs the work of a call with its permit, and records it if the audit log needs that.
+    async fn audited<M: Rpc, T, W>(
+        &self,
+        message: M,
+        call: Result<Call, Problem>,
+        way: Way,
+        work: impl FnOnce(M, Call, Option<Permit>) -> W,
+    ) -> Result<T, Failure>
+    where
+        W: Future<Output = Result<T, Failure>>,
+    {
+        let (method, mut call) = (M::METHOD, call?);
+        call.realm = message.realm();
+        let deadline = call.deadline;
+        if way == Way::Direct && deadline.passed() {
+            // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
+            return Err(Problem::deadline(OutcomeView::NotApplied).into());
+        }
+        let begun = audit::Begun::new(method, &call, || message.encode_to_vec());
+        let permit = match Work::of(method) {
+            Some(kind) => Some(self.shard.admit(kind, message.encoded_len())?),
+            None => None,
+        };
+        let weight = message.weight();
+        let work = || work(message, call, permit);
+        let unfinished = audit::Unfinished::new(&self.calls, &begun);
+        let ended = self.allowed(method, &begun.call, weight, work).await;
+        unfinished.finished();
+        let error = ended.as_ref().err().map(Failure::reason);
+        begun.ended(&self.calls, error, deadline).await;
+        // An answer may have waited seconds for its audit record.
+        if ended.is_ok()
+            && method.audit != holdfast_api::methods::Audit::Refusals
+            && Work::of(method).is_some()
+            && let Some(silence) = self.shard.silence()
+        {
+            return Err(silence);
+        }
+        self.node.unless_failed(ended)
     }
 
     /// Runs the work of a call if its caller has a role for this method, and is within its share.
@@ -171,13 +199,13 @@ impl Service {
     }
 
     /// Runs a call that changes something: has the leader carry it out.
-    async fn mutate<M: Mutation + Shows + Rpc, Checked>(
+    fn mutate<M: Mutation + Shows + Rpc, Checked>(
         &self,
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,
-    ) -> Result<Response<M::Response>, Status> {
+    ) -> impl Future<Output = Result<Response<M::Response>, Status>> {
         // Not an async closure, whose future would have a second copy of the message.
-        self.call(request, |message: M, call, permit| async move {
+        self.call(request, move |message: M, call, permit| async move {
             // A malformed request is refused even if there is no leader. The leader itself
             // validates the request when it carries it out.
             let leadership = self.shard.leadership();
@@ -195,23 +223,24 @@ impl Service {
             }
             Ok(response)
         })
-        .await
     }
 
     /// Runs a call that reads. If this node lags behind the leader, the leader answers.
-    async fn read<M: Read + Shows + Rpc>(
+    fn read<M: Read + Shows + Rpc>(
         &self,
         request: Request<M>,
-    ) -> Result<Response<M::Response>, Status> {
-        Ok(self.read_encoded(request).await?.map(Encoded::decoded))
+    ) -> impl Future<Output = Result<Response<M::Response>, Status>> {
+        self.read_encoded(request)
+            .map_ok(|response| response.map(Encoded::decoded))
     }
 
     /// Like [`Service::read`], for a handler that can send encoded accounts.
-    async fn read_encoded<M: Read + Shows + Rpc>(
+    fn read_encoded<M: Read + Shows + Rpc>(
         &self,
         request: Request<M>,
-    ) -> Result<Response<Encoded<M::Response>>, Status> {
-        self.call(request, async |message: M, call, _permit| {
+    ) -> impl Future<Output = Result<Response<Encoded<M::Response>>, Status>> {
+        self.call(request, move |message: M, call, permit| async move {
+            let _permit = permit;
             let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
             let mut response = leader_reads::answer(&self.calls, message, &call).await?;
@@ -224,19 +253,9 @@ impl Service {
             oversight.read(&self.calls, &call, M::METHOD, &message.shown(&response))?;
             Ok(response.into())
         })
-        .await
     }
 
     fn sight<'a>(&'a self, call: &'a Call) -> Sight<'a> {
         Sight::of(&self.shard, &call.caller, call.realm.as_ref())
-    }
-
-    /// The leader's address for the port on which this method is served.
-    fn leader_for(&self, method: &Method) -> Option<String> {
-        if method.is_on_client_port() {
-            self.shard.leader_client_address()
-        } else {
-            self.shard.leader_admin_address()
-        }
     }
 }

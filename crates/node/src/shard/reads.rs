@@ -2,6 +2,7 @@
 //!
 //! - *Linearizable*: one ReadIndex round confirms the leader and its index for all readers waiting
 //!   at the time. Then this node applies the log up to that index.
+//!   The reads of a batch have passed that barrier [together](after_barrier).
 //! - *Stale within a bound*: served immediately if this node has heard from a quorum recently
 //!   enough. Otherwise it asks for a ReadIndex round, and refuses the read only if that fails.
 //! - *At least a token*: waits until this node has applied the log up to the token's index.
@@ -9,6 +10,7 @@
 //! A damaged replica skips entries, and so lacks writes although it has applied the log. So reads
 //! also wait while the state is in doubt, until another member has confirmed it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,8 +33,24 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long a read waits until another member confirms the state. That takes one comparison.
 const CONFIRMATION: Duration = Duration::from_secs(2);
 
+/// Why a read has failed whose barrier took too long.
+pub(crate) const UNCONFIRMED: &str = "no leader confirmed the read in time";
+
 /// Number of records after which other tasks get a chance to run.
 pub(crate) const ROWS_PER_TURN: usize = 256;
+
+/// How a read barrier has ended.
+pub(crate) type Passed = Result<(), Failure>;
+
+tokio::task_local! {
+    static PASSED: Cell<Option<Passed>>;
+}
+
+/// Runs a read for which a barrier has begun since the read arrived. Its first view needs no other
+/// one. A later view does, because the read then wants newer rows.
+pub(crate) fn after_barrier<F: Future>(passed: Option<Passed>, read: F) -> impl Future<Output = F::Output> {
+    PASSED.scope(Cell::new(passed), read)
+}
 
 /// A view that is fresh enough.
 pub(crate) struct FreshView {
@@ -53,7 +71,10 @@ pub(crate) async fn fresh_view(
         Box::pin(reach(shard, token, deadline)).await?;
     }
     match freshness.mode {
-        ReadMode::Linearizable => read_barrier(shard, deadline).await?,
+        ReadMode::Linearizable => match PASSED.try_with(Cell::take) {
+            Ok(Some(passed)) => passed?,
+            _ => Box::pin(read_barrier(shard, deadline)).await?,
+        },
         ReadMode::Stale(None) => {}
         ReadMode::Stale(Some(bound)) => within(shard, bound, deadline).await?,
     }
@@ -109,7 +130,7 @@ pub(crate) async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<()
                 ));
             }
             Err(BarrierError::Timeout) => {
-                return Err(Failure::no_leader("no leader confirmed the read in time"));
+                return Err(Failure::no_leader(UNCONFIRMED));
             }
             Err(error @ BarrierError::NoLeader { .. }) => error,
         };

@@ -101,9 +101,14 @@ pub(crate) async fn start(
     calls.cluster.check(method, request.metadata())?;
     let trace = TraceContext::of_call(request.metadata(), calls.sampling_ratio());
     let calls = calls.clone();
-    let leader = calls.shard.leader_client_address();
     let begin = async {
-        let call = Call::of(calls.node.tls.as_ref(), &request, method, &trace)?;
+        let call = Call::of(
+            calls.node.tls.as_ref(),
+            request.metadata(),
+            request.extensions(),
+            method,
+            &trace,
+        )?;
         let begun = audit::Begun::new(method, &call, Vec::new);
         if let Err(refusal) = access::admit_for_now(&calls.shard, method.callers, &call).await {
             begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
@@ -136,11 +141,9 @@ pub(crate) async fn start(
         calls.node.tasks.spawn(work.in_current_span());
         Ok(Box::pin(answers) as Answers)
     };
-    let extra = telemetry::ResponseMetadata {
-        traceparent: trace.drawn.then(|| trace.to_header()),
-        leader: || leader,
-    };
-    telemetry::observe(&calls, method, &trace, extra, begin).await
+    let mut answer = telemetry::observe(&calls, method, &trace, telemetry::Way::Direct, begin).await;
+    telemetry::add_metadata(&calls, method, &trace, &mut answer);
+    answer
 }
 
 type Step = BoxFuture<'static, Finished>;

@@ -148,7 +148,7 @@ pub(super) mod tests {
 
     /// A create that this node has forwarded to the leader.
     pub(in crate::transport) fn a_create() -> RequestSpans {
-        let timeline = Timeline::begin_with_steps();
+        let timeline = Timeline::begun(Stage::Prepare, tokio::time::Instant::now(), true);
         timeline.enter(Stage::Forward);
         RequestSpans {
             trace_id: "4bf92f3577b34da6a3ce929d0e0e4736".into(),

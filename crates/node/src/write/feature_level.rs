@@ -80,8 +80,9 @@ pub(crate) async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline
     if created_with(&writer.shard)? < level {
         return Err(not_final());
     }
-    supported_by_all(writer, level, Duration::MAX, deadline).await?;
-    raise(&writer.shard, level, deadline).await
+    // Boxed. Otherwise every change would reserve memory for these rare steps.
+    Box::pin(supported_by_all(writer, level, Duration::MAX, deadline)).await?;
+    Box::pin(raise(&writer.shard, level, deadline)).await
 }
 
 /// Whether the cluster has this feature, or gets it as soon as something needs it. While an

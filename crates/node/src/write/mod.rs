@@ -114,7 +114,7 @@ pub(crate) async fn run_all(
 ) -> Result<Vec<Answer>, Failure> {
     if !writer.shard.uses_sequencer() {
         turn.await;
-        return Ok(level1::run_all(writer, requests, deadline, permit).await);
+        return Ok(Box::pin(level1::run_all(writer, requests, deadline, permit)).await);
     }
     if planted!("requests-of-one-account-out-of-order") {
         turn.await;
