@@ -12,7 +12,7 @@ use crate::methods::account_service;
 use crate::request_id::new_request_id;
 
 /// The request id of a change.
-pub(crate) fn request_id_of(change: &mut Change) -> &mut String {
+fn request_id_of(change: &mut Change) -> &mut String {
     match change {
         Change::Create(request) => &mut request.request_id,
         Change::Update(request) => &mut request.request_id,
@@ -23,7 +23,7 @@ pub(crate) fn request_id_of(change: &mut Change) -> &mut String {
 }
 
 /// Fills in an empty request id. Returns whether it was empty.
-pub(crate) fn draw_id(id: &mut String) -> bool {
+fn draw_id(id: &mut String) -> bool {
     let drawn = id.is_empty();
     if drawn {
         *id = new_request_id().to_string();
@@ -34,7 +34,6 @@ pub(crate) fn draw_id(id: &mut String) -> bool {
 impl Client {
     /// Carries out up to 100 changes in one call. Some may fail while others succeed, so check the
     /// `error` of each result. A change without a request id gets a new one.
-    /// [`Gather`](crate::Gather) sends the changes of many tasks in this way.
     pub async fn batch_change_accounts(
         &self,
         mut request: v1::BatchChangeAccountsRequest,

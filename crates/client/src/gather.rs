@@ -1,45 +1,78 @@
-//! Combines what many tasks do at the same time into batches.
-
-use std::sync::Arc;
+//! Short forms of the usual calls of a [gathering](Client::gathering) client, for one realm.
 
 use holdfast_api::v1;
-use holdfast_api::v1::batched_change::Change;
+use holdfast_types::{AccountId, FieldViolation};
+use tonic::Code;
 
-use crate::batch_changes::Changes;
-use crate::batch_reads::Reads;
 use crate::client::Client;
 use crate::config::CallOptions;
-use crate::error::ClientError;
+use crate::error::{ClientError, Outcome};
+
+/// The reasons of a read that finds nothing. The items of a merged account are STATE_FORBIDS.
+const ABSENT: [&str; 4] = [
+    "ACCOUNT_NOT_FOUND",
+    "ACCOUNT_PURGED",
+    "ITEM_NOT_FOUND",
+    "STATE_FORBIDS",
+];
 
 /// Combines the reads and the changes of many tasks into batches. Cheap to clone: clones share
 /// their batches. Its methods must run within a Tokio runtime.
 #[derive(Clone)]
 pub struct Gather {
-    reads: Arc<Reads<v1::Account>>,
-    changes: Arc<Changes<Change>>,
-    item_reads: Arc<Reads<v1::Item>>,
-    transactions: Arc<Changes<v1::TransactRequest>>,
+    client: Client,
+    parent: String,
+    options: CallOptions,
 }
 
 impl Client {
-    /// Combines reads and changes in one realm (`realms/{realm}`). The options apply to each
-    /// batch, except for the request id.
+    /// Combines reads and changes in one realm (`realms/{realm}`). The options apply to each call,
+    /// except for the request id.
     pub fn gather(&self, parent: impl Into<String>, options: CallOptions) -> Gather {
-        let parent = parent.into();
         Gather {
-            reads: Reads::new(self.clone(), parent.clone(), options.clone()),
-            item_reads: Reads::new(self.clone(), parent.clone(), options.clone()),
-            transactions: Changes::new(self.clone(), parent.clone(), options.clone()),
-            changes: Changes::new(self.clone(), parent, options),
+            client: self.gathering(),
+            parent: parent.into(),
+            options: CallOptions {
+                request_id: None,
+                ..options
+            },
         }
     }
 }
 
+/// What a read has found, if anything.
+fn found<T>(answer: Result<Option<T>, ClientError>) -> Result<Option<T>, ClientError> {
+    answer.or_else(|error| match ABSENT.contains(&error.reason.as_str()) {
+        true => Ok(None),
+        false => Err(error),
+    })
+}
+
 impl Gather {
+    /// The name of an account of this realm.
+    fn name_of(&self, account_id: &str) -> Result<String, ClientError> {
+        let account_id = AccountId::new(account_id).map_err(|why| {
+            let message = format!("account_id: {why}");
+            let mut error = ClientError::local(Code::InvalidArgument, message, Outcome::NotApplied);
+            error
+                .violations
+                .push(FieldViolation::new("account_id", why.to_string()));
+            error
+        })?;
+        Ok(format!("{}/accounts/{account_id}", self.parent))
+    }
+
     /// Reads one account by id. Returns `None` if it does not exist, and INVALID_ARGUMENT if the id
     /// is invalid.
     pub async fn get_account(&self, account_id: &str) -> Result<Option<v1::Account>, ClientError> {
-        self.reads.get(self.reads.name_of(account_id)?).await
+        let name = self.name_of(account_id)?;
+        let request = v1::GetAccountRequest {
+            name: name.clone(),
+            ..Default::default()
+        };
+        let answer = self.client.get_account(request, &self.options).await;
+        // Callers get the name that they asked for, although a UUID may be stored in another case.
+        Ok(found(answer.map(|response| response.account))?.map(|account| v1::Account { name, ..account }))
     }
 
     /// Reads one item. Returns `None` if it or its account does not exist.
@@ -49,15 +82,21 @@ impl Gather {
         collection: &str,
         key: &str,
     ) -> Result<Option<v1::Item>, ClientError> {
-        let account = self.item_reads.name_of(account_id)?;
-        self.item_reads
-            .get(format!("{account}/collections/{collection}/items/{key}"))
-            .await
+        let name = format!(
+            "{}/collections/{collection}/items/{key}",
+            self.name_of(account_id)?
+        );
+        let request = v1::GetItemRequest {
+            name: name.clone(),
+            consistency: None,
+        };
+        let answer = self.client.get_item(request, &self.options).await;
+        Ok(found(answer.map(|response| response.item))?.map(|item| v1::Item { name, ..item }))
     }
 
     /// Puts and deletes items of one account, and changes the account, all or nothing.
     pub async fn transact(&self, request: v1::TransactRequest) -> Result<v1::TransactResponse, ClientError> {
-        self.transactions.send(request).await
+        self.client.transact(request, &self.options).await
     }
 
     /// Creates an account. This and the other changes get a new request id if they have none.
@@ -65,7 +104,7 @@ impl Gather {
         &self,
         request: v1::CreateAccountRequest,
     ) -> Result<v1::CreateAccountResponse, ClientError> {
-        self.changes.send(Change::Create(request)).await.map(Into::into)
+        self.client.create_account(request, &self.options).await
     }
 
     /// Changes fields and attributes of an account.
@@ -73,7 +112,7 @@ impl Gather {
         &self,
         request: v1::UpdateAccountRequest,
     ) -> Result<v1::UpdateAccountResponse, ClientError> {
-        self.changes.send(Change::Update(request)).await.map(Into::into)
+        self.client.update_account(request, &self.options).await
     }
 
     /// Adds, removes and replaces identifiers. Either all changes are applied or none.
@@ -81,8 +120,7 @@ impl Gather {
         &self,
         request: v1::ChangeIdentifiersRequest,
     ) -> Result<v1::ChangeIdentifiersResponse, ClientError> {
-        let change = Change::ChangeIdentifiers(request);
-        self.changes.send(change).await.map(Into::into)
+        self.client.change_identifiers(request, &self.options).await
     }
 
     /// Deletes an account. It can be restored until it is purged.
@@ -90,7 +128,7 @@ impl Gather {
         &self,
         request: v1::DeleteAccountRequest,
     ) -> Result<v1::DeleteAccountResponse, ClientError> {
-        self.changes.send(Change::Delete(request)).await.map(Into::into)
+        self.client.delete_account(request, &self.options).await
     }
 
     /// Restores a deleted account that has not been purged yet.
@@ -98,6 +136,6 @@ impl Gather {
         &self,
         request: v1::UndeleteAccountRequest,
     ) -> Result<v1::UndeleteAccountResponse, ClientError> {
-        self.changes.send(Change::Undelete(request)).await.map(Into::into)
+        self.client.undelete_account(request, &self.options).await
     }
 }

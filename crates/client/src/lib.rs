@@ -40,16 +40,13 @@
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
 //! again. A [`Watch`] follows all changes and resumes by itself. [`Client::gathering`] sends
-//! concurrent calls together. A [`Gather`] does that more cheaply for some methods of one realm.
+//! concurrent calls together. A [`Gather`] is a short form of it for one realm.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]
 
 mod backoff;
 mod batch;
-mod batch_changes;
-mod batch_kinds;
-mod batch_reads;
 mod call;
 mod changes;
 mod client;

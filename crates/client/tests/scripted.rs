@@ -2,8 +2,6 @@
 //! request id, and how long a call may take.
 
 mod batch;
-mod batch_changes;
-mod batch_reads;
 mod exports;
 mod imports;
 mod server;

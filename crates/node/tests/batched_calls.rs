@@ -241,3 +241,112 @@ async fn each_gathered_call_gets_its_own_answer() {
     }
     assert_eq!(created, 125);
 }
+
+/// It finds nothing without an error, ignores the request id of its options, and keeps the errors
+/// of its calls apart.
+#[tokio::test(start_paused = true)]
+async fn gather_is_a_short_form_for_one_realm() {
+    let cluster = Cluster::started(1).await;
+    let (api, client) = (Api::of(&cluster, 1), gathering(&cluster, 1));
+    api.set_rule(REALM, "collections", json!({ "notes": {} })).await;
+    let uuid = "019cb1f4-6a0e-7c31-9d52-3f1b8a7e2c10";
+    for id in ["ann", "merged", "purged", uuid] {
+        api.account(REALM, id).await;
+    }
+    let name = |id: &str| format!("{REALM}/accounts/{id}");
+    api.ok(
+        "MergeAccounts",
+        json!({ "name": name("ann"), "mergedAccount": name("merged") }),
+    )
+    .await;
+    api.purge(&name("purged")).await;
+    let options = CallOptions {
+        request_id: Some(holdfast_client::new_request_id()),
+        ..CallOptions::default()
+    };
+    let gather = client.gather(REALM, options.clone());
+    let add = v1::TransactRequest {
+        name: name("ann"),
+        writes: vec![v1::ItemWrite {
+            collection: "notes".into(),
+            key: "n".into(),
+            change: Some(v1::item_write::Change::Increment(v1::ItemIncrement {
+                delta: 1,
+                ..Default::default()
+            })),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let sums = join_all((0..150).map(|_| gather.transact(add.clone()))).await;
+    assert_eq!(
+        sums.into_iter().map(|done| done.unwrap().counters[0]).max(),
+        Some(150)
+    );
+
+    let upper = uuid.to_uppercase();
+    let ids = ["ann", "nobody", "purged", "a b", &upper];
+    let found = join_all(ids.map(|id| gather.get_account(id))).await.into_iter();
+    let found = found.map(|found| {
+        found
+            .map(|one| one.map(|one| one.name))
+            .map_err(|error| error.code)
+    });
+    let invalid = Err(tonic::Code::InvalidArgument);
+    let expected = [
+        Ok(Some(name("ann"))),
+        Ok(None),
+        Ok(None),
+        invalid,
+        Ok(Some(name(&upper))),
+    ];
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+    for id in ["ann", "nobody", "merged", "purged", uuid] {
+        let item = gather.get_item(id, "notes", "n").await.unwrap();
+        assert_eq!(item.is_some(), id == "ann", "{id}");
+    }
+    let elsewhere = client.gather("realms/other", options).get_account("ann").await;
+    assert_eq!(elsewhere.unwrap_err().reason, "REALM_NOT_FOUND");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reads_of_a_batch_wait_with_one_permit_and_each_for_its_own_time() {
+    let mut cluster = Cluster::new(3);
+    for id in 1..=3 {
+        cluster.configs.get_mut(&id).unwrap().limits.max_in_flight_reads = 2;
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let follower = cluster.follower();
+    let api = Api::of(&cluster, follower);
+    api.account(REALM, "ann").await;
+    let read = call(&lookup("ann@example.com"));
+    let answers = send(&api.client, vec![read.clone(); 100]).await.unwrap();
+    assert!(answers.iter().all(|answer| outcome(answer) == "OK"));
+
+    for id in (1..=3).filter(|id| *id != follower) {
+        cluster.stop(id).await;
+    }
+    let stale = call(&v1::LookupAccountRequest {
+        consistency: Some(v1::Consistency {
+            mode: Some(v1::consistency::Mode::Stale(Default::default())),
+            ..Default::default()
+        }),
+        ..lookup("ann@example.com")
+    });
+    let within = |timeout_ms| v1::BatchedCall {
+        timeout_ms,
+        ..read.clone()
+    };
+    let answers = send(&api.client, vec![stale, within(1_050), within(3_050)])
+        .await
+        .unwrap();
+    let ends: Vec<_> = answers
+        .iter()
+        .map(|one| (outcome(one), one.1.as_secs()))
+        .collect();
+    assert_eq!(
+        ends,
+        [("OK".into(), 0), ("NO_LEADER".into(), 1), ("NO_LEADER".into(), 3)]
+    );
+}

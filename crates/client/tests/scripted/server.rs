@@ -14,7 +14,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{batch_changes, batch_reads, imports};
+use super::{batch, imports};
 
 /// What a server does with one call.
 #[derive(Clone)]
@@ -250,8 +250,7 @@ impl AccountService for Scripted {
         request: Request<v1::BatchGetAccountsRequest>,
     ) -> Result<Response<v1::BatchGetAccountsResponse>, Status> {
         let act = self.note(&request, "");
-        let template = self.perform(act).await?;
-        Ok(batch_reads::answer(request.into_inner(), template))
+        self.perform(act).await
     }
 
     async fn batch_change_accounts(
@@ -260,7 +259,7 @@ impl AccountService for Scripted {
     ) -> Result<Response<v1::BatchChangeAccountsResponse>, Status> {
         let act = self.note(&request, "");
         let template = self.perform(act).await?;
-        Ok(batch_changes::answer(request.into_inner(), template))
+        Ok(batch::answer(request.into_inner(), template))
     }
 
     async fn lookup_account(

@@ -8,7 +8,7 @@ use crate::common::eventually;
 use crate::common::json::Api;
 
 impl Api {
-    pub(super) async fn purge(&self, account: &str) {
+    pub(crate) async fn purge(&self, account: &str) {
         self.ok(
             "PurgeAccount",
             json!({ "name": account, "context": { "reason": "asked" } }),
