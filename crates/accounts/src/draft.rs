@@ -238,9 +238,12 @@ impl<'a, V: View> Draft<'a, V> {
         self.credentials_of(&request.account)
     }
 
-    /// The credentials of this account, as they are stored.
+    /// The credentials of this account before the plan, with their last uses.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> Result<Vec<Credential>, Stop<V::Error>> {
-        let found = self.as_stored::<kind::Credentials>(id)?;
+        let mut found = self.as_stored::<kind::Credentials>(id)?;
+        if self.has(Feature::WholeLogins) {
+            self.as_stored::<kind::Activity>(id)?.complete(&mut found);
+        }
         self.credentials_read.insert(id.clone(), found.clone());
         Ok(found)
     }

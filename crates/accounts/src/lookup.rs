@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, AccountState, CanonicalIdentifier, Identifier, IdentifierKind, Realm, RealmConfig,
-    UnverifiedPolicy,
+    Account, AccountId, AccountState, CanonicalIdentifier, Credential, Identifier, IdentifierKind,
+    LoginActivity, Realm, RealmConfig, UnverifiedPolicy,
 };
 
 use crate::normalize::{form_as_typed, is_same, other_forms, recognize};
 use crate::secrets::passkey_claim;
-use crate::{Claim, ClaimState, IdentifierRef, Versioned, View};
+use crate::{Claim, ClaimState, IdentifierRef, Versioned, View, kind};
 
 /// The result of a lookup.
 #[derive(Debug, Clone, PartialEq)]
@@ -136,6 +136,21 @@ pub fn look_up_passkey<V: View>(view: &V, raw_id: &[u8]) -> Result<Option<Accoun
         return Ok(None);
     };
     Ok(view.account(&claim.value.owner)?.map(|row| row.value))
+}
+
+/// The credentials of an account with their last uses, and its logins.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn read_credentials<V: View>(
+    view: &V,
+    id: &AccountId,
+) -> Result<(Vec<Credential>, LoginActivity), V::Error> {
+    let credentials = view.get::<kind::Credentials>(id)?.map(|row| row.value);
+    let activity = view.get::<kind::Activity>(id)?.map(|row| row.value);
+    let (mut credentials, activity) = (credentials.unwrap_or_default(), activity.unwrap_or_default());
+    activity.complete(&mut credentials);
+    Ok((credentials, activity))
 }
 
 /// Whether a lookup may return this account after the claim on `identifier` has led to it. The

@@ -103,7 +103,8 @@ pub enum Operation {
         /// If set, the etag that the account must have.
         etag: Option<String>,
     },
-    /// Records a login. The account keeps its revision, unless too many failures restrict it.
+    /// Records a login, and may store its session. The account keeps its revision, unless too many
+    /// failures restrict it.
     RecordLogin(Login),
     /// Releases or verifies an identifier.
     Identifier(IdentifierOperation),
@@ -130,23 +131,33 @@ impl Operation {
         )
     }
 
-    /// Whether the operation is refused if it makes a realm store more than its share. Logins,
-    /// deletions and measures against an account never are.
+    /// The items that it names. Its caller needs the roles of their collections.
+    pub fn transaction(&self) -> Option<&Transaction> {
+        match self {
+            Operation::Transact(transaction) => Some(transaction),
+            Operation::RecordLogin(login) => login.session.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Whether the operation is refused if it makes a realm store more than its share. Logins
+    /// without a session, deletions and measures against an account never are.
     pub fn adds_data(&self) -> bool {
         match self {
             Operation::Transact(transaction) => transaction.adds_data(),
+            Operation::RecordLogin(login) => login.succeeded && login.session.is_some(),
             Operation::Update(_) | Operation::ChangeIdentifiers(_) => true,
             other => other.creates(),
         }
     }
 
     /// Whether Holdfast decides on its changes by itself, so that they show no use of the account.
-    /// A login changes the account only to lock it.
+    /// A failed login changes the account only to lock it.
     pub(crate) fn is_upkeep(&self) -> bool {
         matches!(
             self,
             Operation::Tidy(_)
-                | Operation::RecordLogin(_)
+                | Operation::RecordLogin(Login { succeeded: false, .. } | Login { session: None, .. })
                 | Operation::Lifecycle(Lifecycle::EndRestrictions { .. })
                 | Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes | Privacy::GiveUp(_))
         )
@@ -455,7 +466,7 @@ pub struct ReplaceCredential {
 }
 
 /// A login to record.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct Login {
     /// Whether it succeeded.
     pub succeeded: bool,
@@ -465,6 +476,10 @@ pub struct Login {
     pub time: Option<Millis>,
     /// The credential that this login uses up. If it was used before, the request is refused.
     pub used: Option<UsedCredential>,
+    /// A password that it has needed beside that.
+    pub password: Option<UsedCredential>,
+    /// What is stored if it has succeeded. The account must then be active.
+    pub session: Option<Box<Transaction>>,
 }
 
 /// The credential of a login.

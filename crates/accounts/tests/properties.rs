@@ -218,8 +218,8 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
         Operation::RecordLogin(Login {
             succeeded,
             method: "password".into(),
-            time: None,
             used,
+            ..Login::default()
         })
     };
     prop_oneof![

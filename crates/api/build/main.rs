@@ -20,6 +20,7 @@ const WITH_SECRETS: &[&str] = &[
     ".holdfast.v1.Item",
     ".holdfast.v1.ItemWrite",
     ".holdfast.v1.ItemUpdate",
+    ".holdfast.v1.LoginSession",
     ".holdfast.v1.LookupItemRequest",
     ".holdfast.v1.UpdateItemRequest",
     ".holdfast.v1.PutItemRequest",

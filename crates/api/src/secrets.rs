@@ -26,6 +26,8 @@ without_secrets!(
     v1::item_write::Change,
     v1::ItemUpdate,
     v1::item_update::Value,
+    v1::LoginSession,
+    v1::login_session::Value,
     v1::LookupItemRequest,
     v1::UpdateItemRequest,
     v1::update_item_request::Value,

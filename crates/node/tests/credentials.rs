@@ -1,6 +1,7 @@
 //! What a login service does, on nodes in one process.
 
 mod safeguards;
+mod sessions;
 
 use futures::future::join_all;
 use holdfast_accounts::testing::invented_hash;

@@ -225,6 +225,31 @@ pub struct LoginActivity {
     pub failures: u64,
     /// The last changes of the account that show no use of it.
     pub idle: Option<Idle>,
+    /// The last login with the password. It is kept here, so that a login need not seal and write
+    /// the credentials again.
+    pub password_use: Option<PasswordUse>,
+}
+
+impl LoginActivity {
+    /// Gives the password among these stored credentials its last use.
+    pub fn complete(&self, credentials: &mut [Credential]) {
+        let Some(used) = self.password_use else { return };
+        let is_it = |one: &&mut Credential| (one.id, one.revision) == (used.credential, used.revision);
+        if let Some(password) = credentials.iter_mut().find(is_it) {
+            password.last_use_time = password.last_use_time.max(Some(used.time));
+        }
+    }
+}
+
+/// A login with one revision of a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PasswordUse {
+    /// The password.
+    pub credential: CredentialId,
+    /// Its revision. The change that makes the next one writes the last use into the credential.
+    pub revision: u64,
+    /// When.
+    pub time: Millis,
 }
 
 /// Holdfast itself has made all changes of an account after a time, up to a revision.

@@ -113,6 +113,8 @@ features! {
     5 => {
         /// Setting the log clock back.
         ClockCorrection,
+        /// Logins that store their session, and a password's last use in the row of logins.
+        WholeLogins,
     }
 }
 

@@ -56,7 +56,7 @@ pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
 pub use clock::{Clock, ClockDoubt, Correction, Corrections, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,
-    PasskeyDetails, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
+    PasskeyDetails, PasswordUse, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;
 pub use feature::{FEATURE_LEVEL, Feature};

@@ -458,6 +458,9 @@ fn forbidden(operation: &Operation, state: AccountState) -> String {
         (Operation::Lifecycle(Lifecycle::PurgeNow { .. }), AccountState::Merged) => {
             "; its data is with the account in `merged_into`: purge that account, or undo the merge first"
         }
+        (Operation::RecordLogin(_), AccountState::Suspended | AccountState::PendingDeletion) => {
+            "; only an active account gets a session, so treat the login as failed"
+        }
         (_, AccountState::Merged) => "; use the account in `merged_into`, or undo the merge first",
         (_, AccountState::PendingDeletion) if operation.imports() => {
             "; undo the deletion first. If `holdfast undo` has taken an import back, undo that undo, and import again"
@@ -551,6 +554,7 @@ fn limited_field(what: &str, operation: &Operation) -> String {
         }
         (Operation::Transact(_), "identifiers") => "identifier_changes".to_owned(),
         (Operation::Update(_) | Operation::Transact(_), "attributes") => "set_attributes".to_owned(),
+        (Operation::RecordLogin(_), _) => "session".to_owned(),
         (Operation::AddCredential { .. }, _) => "credential".to_owned(),
         (Operation::Identifier(IdentifierOperation::RedeemCode(_)), _) => "code".to_owned(),
         (Operation::Identifier(_), _) => "identifier".to_owned(),

@@ -45,7 +45,7 @@ impl Check<'_> {
             "is in the future",
         );
         self.require(
-            login.succeeded || login.used.is_none(),
+            login.succeeded || (login.used.is_none() && login.password.is_none()),
             "result",
             "must be SUCCESS, because the request names a credential that the login used up",
         );

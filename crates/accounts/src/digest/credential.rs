@@ -46,7 +46,14 @@ impl Hash {
             method,
             time,
             used,
+            password,
+            session,
         } = login;
+        // First and only if they are used, so that the digests of earlier releases stay the same.
+        self.added(password.is_some() || session.is_some(), |hash| {
+            hash.option(password.as_ref(), Self::used);
+            hash.option(session.as_deref(), Self::transaction);
+        });
         self.flag(*succeeded);
         self.text(method);
         self.option(*time, |hash, Millis(time)| hash.number(time));
@@ -275,8 +282,8 @@ pub(super) mod tests {
             Operation::RecordLogin(Login {
                 succeeded,
                 method: "password".into(),
-                time: None,
                 used,
+                ..Login::default()
             })
         };
         let mut all: Vec<Operation> = values.into_iter().map(add).collect();

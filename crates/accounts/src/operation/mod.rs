@@ -65,7 +65,11 @@ fn changeable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> Result<A
 
 /// The account, if it exists and is neither purged nor merged.
 fn existing<V: View>(draft: &mut Draft<'_, V>) -> Result<Account, Stop<V::Error>> {
-    match draft.account()? {
+    require_existing(draft.account()?)
+}
+
+fn require_existing<E>(found: Option<Account>) -> Result<Account, Stop<E>> {
+    match found {
         None => Err(Stop::Refused(Refusal::AccountNotFound)),
         Some(account) if account.state() == AccountState::Deleted => {
             reached!("account.tombstone-refused");

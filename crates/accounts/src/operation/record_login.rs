@@ -1,40 +1,50 @@
-//! RecordLogin: stores the last logins to an account, and which recovery codes, time steps
-//! and passkey signatures they used up. The account's row does not change, so neither does its
-//! etag. The exceptions are a lock after too many failures, and a recovery code during a move.
+//! RecordLogin and CompleteLogin: store the last logins to an account, which recovery codes, time
+//! steps and passkey signatures they used up, and their sessions. The account's row does not
+//! change, so neither does its etag. The exceptions are a lock after too many failures, and a
+//! recovery code during a move.
 //!
 //! Logins may be reported late, and so out of order.
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountState, CredentialValue, FieldViolation, LoginActivity, LoginAttempt, Millis, Passkey,
-    Refusal, Rejection, Restriction, Totp,
+    Account, AccountState, Credential, CredentialValue, Feature, FieldViolation, LoginActivity, LoginAttempt,
+    Millis, Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
 };
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_RESOLUTION_MS, RESTRICTIONS_MAX};
-use crate::{ChangeKind, Context, Login, Row, RowKey, Use, UsedCredential, View, kind};
+use crate::{ChangeKind, Context, Login, Row, RowKey, Use, View, kind};
 
 /// The code of the restriction after too many failures.
 pub(crate) const LOCKED_OUT: &str = "login_failures";
 /// The actor that is recorded with that restriction.
 const HOLDFAST: &str = "holdfast";
 
-pub(crate) fn record_login<V: View>(
-    draft: &mut Draft<'_, V>,
-    login: &Login,
+pub(crate) fn record_login<'a, V: View>(
+    draft: &mut Draft<'a, V>,
+    login: &'a Login,
 ) -> Result<Effect, Stop<V::Error>> {
+    // Nothing about a session may keep a failure from being counted.
+    let stores = login.succeeded || planted!("failed-login-stores-its-session");
+    let session = login.session.as_deref().filter(|_| stores);
     draft.check.login(login);
+    if let Some(session) = session {
+        draft.check.transaction(session);
+    }
     draft.check.finish()?;
-    let account = super::existing(draft)?;
+    let id = &draft.request.account;
+    let standing = super::require_existing(draft.standing(id)?)?;
+    let state = standing.state();
+    if session.is_some() && state != AccountState::Active && !planted!("restricted-account-gets-a-session") {
+        return Err(Refusal::StateForbids { state }.into());
+    }
     let attempt = LoginAttempt {
         method: login.method.clone(),
         time: login.time.unwrap_or(draft.ctx.now),
     };
-    if let Some(used) = &login.used {
-        use_up(draft, used, attempt.time)?;
-    }
-    let before = draft.as_planned::<kind::Activity>(&draft.request.account)?;
+    let before = draft.as_planned::<kind::Activity>(id)?;
     let mut activity = before.clone();
+    use_credentials(draft, login, attempt.time, &mut activity)?;
     // An attempt from a wrong future would keep failures from being counted until then.
     let latest = draft.ctx.now.plus(CLOCK_SKEW_MS_MAX);
     for last in [&mut activity.last_success, &mut activity.last_failure] {
@@ -43,40 +53,38 @@ pub(crate) fn record_login<V: View>(
         }
     }
     record(&mut activity, login.succeeded, attempt);
-    let is_counted = activity.failures > before.failures;
-    let restricted = match is_counted {
-        true => locked_out(draft.ctx, &account, activity.failures),
-        false => None,
-    };
+    let max = u64::from(draft.ctx.realm.config.login_failures_max);
+    let is_too_many = activity.failures > before.failures && max > 0 && activity.failures.is_multiple_of(max);
     if activity != before {
-        draft.put(RowKey::Activity(account.id.clone()), Row::Activity(activity));
+        draft.put(RowKey::Activity(id.clone()), Row::Activity(activity));
     }
     // The other database of a move must not accept this code again, so it needs a change to follow.
     let is_followed = draft.ctx.realm.config.mirror.is_some()
-        && matches!(
-            login.used,
-            Some(UsedCredential {
-                what: Use::RecoveryCode { .. },
-                ..
-            })
-        );
-    Ok(match restricted {
-        Some(restricted) => {
-            Effect::new(ChangeKind::Updated, Some(account), restricted).because("too many failed logins")
+        && (login.used.as_ref()).is_some_and(|used| matches!(used.what, Use::RecoveryCode { .. }));
+    let effect = if is_too_many {
+        let account = super::existing(draft)?;
+        match locked_out(draft.ctx, &account) {
+            Some(restricted) => {
+                Effect::new(ChangeKind::Updated, Some(account), restricted).because("too many failed logins")
+            }
+            None => Effect::none(account),
         }
-        None if is_followed => Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account),
-        None => Effect::none(account),
+    } else if is_followed {
+        let account = super::existing(draft)?;
+        Effect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
+    } else {
+        Effect::none(standing)
+    };
+    let stored = session.map(|session| super::transact(draft, session));
+    Ok(Effect {
+        items: stored.transpose()?.and_then(|stored| stored.items),
+        ..effect
     })
 }
 
-/// The account with a restriction, if the number of failures in a row is the realm's maximum or a
-/// multiple of it.
-fn locked_out(ctx: &Context<'_>, account: &Account, failures: u64) -> Option<Account> {
+/// The account with the restriction for too many failures, if it can get that.
+fn locked_out(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let config = &ctx.realm.config;
-    let max = u64::from(config.login_failures_max);
-    if max == 0 || !failures.is_multiple_of(max) {
-        return None;
-    }
     // An account that waits for its purge cannot be used anyway.
     if !matches!(account.state(), AccountState::Active | AccountState::Suspended) {
         return None;
@@ -101,18 +109,52 @@ fn locked_out(ctx: &Context<'_>, account: &Account, failures: u64) -> Option<Acc
     super::restriction::extend(&mut restricted, restriction).then_some(restricted)
 }
 
-/// Marks the credential that a login used up. Refuses the login if it was used before.
-fn use_up<V: View>(
+/// Marks the credentials that a login has used. Refuses the login if one was used up before.
+fn use_credentials<V: View>(
     draft: &mut Draft<'_, V>,
-    used: &UsedCredential,
+    login: &Login,
+    time: Millis,
+    activity: &mut LoginActivity,
+) -> Result<(), Stop<V::Error>> {
+    if login.password.is_none() && login.used.is_none() {
+        return Ok(());
+    }
+    let (mut credentials, mut has_changed) = (draft.credentials()?, false);
+    for used in login.password.iter().chain(&login.used) {
+        let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
+        let credential = credential.ok_or(Refusal::CredentialNotFound)?;
+        super::check_etag(draft, credential.revision, used.etag.as_deref())?;
+        let value = credential.value.clone();
+        use_up(draft, credential, used.what, time)?;
+        let is_recent = |last: Millis| time < last.plus(LOGIN_RESOLUTION_MS);
+        if credential.value == value && credential.last_use_time.is_some_and(is_recent) {
+            continue;
+        }
+        credential.last_use_time = credential.last_use_time.max(Some(time));
+        if used.what == Use::Password && draft.has(Feature::WholeLogins) {
+            activity.password_use = Some(PasswordUse {
+                credential: credential.id,
+                revision: credential.revision,
+                time,
+            });
+        } else {
+            has_changed = true;
+        }
+    }
+    if has_changed {
+        let account = &draft.request.account;
+        super::store_credentials(draft, account, credentials);
+    }
+    Ok(())
+}
+
+fn use_up<V: View>(
+    draft: &Draft<'_, V>,
+    credential: &mut Credential,
+    what: Use,
     time: Millis,
 ) -> Result<(), Stop<V::Error>> {
-    let mut credentials = draft.credentials()?;
-    let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
-    let credential = credential.ok_or(Refusal::CredentialNotFound)?;
-    super::check_etag(draft, credential.revision, used.etag.as_deref())?;
-    let value = credential.value.clone();
-    match (&mut credential.value, used.what) {
+    match (&mut credential.value, what) {
         (CredentialValue::PasswordHash(_), Use::Password) => {}
         (
             CredentialValue::Passkey(passkey),
@@ -139,12 +181,6 @@ fn use_up<V: View>(
         }
         (CredentialValue::Totp(totp), Use::Totp { time_step }) => use_step(totp, time_step, draft.ctx.now)?,
         _ => return Err(Stop::Refused(Refusal::CredentialNotFound)),
-    }
-    let is_recent = |last: Millis| time < last.plus(LOGIN_RESOLUTION_MS);
-    if credential.value != value || !credential.last_use_time.is_some_and(is_recent) {
-        credential.last_use_time = credential.last_use_time.max(Some(time));
-        let account = &draft.request.account;
-        super::store_credentials(draft, account, credentials);
     }
     Ok(())
 }

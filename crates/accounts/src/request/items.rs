@@ -106,6 +106,8 @@ pub enum StepPath {
     Condition(usize),
     /// At this position of `writes`.
     Write(usize),
+    /// It is the `session` of a login.
+    Session,
 }
 
 impl StepPath {
@@ -116,6 +118,7 @@ impl StepPath {
             StepPath::Alone => field.to_owned(),
             StepPath::Condition(at) => format!("conditions[{at}].{field}"),
             StepPath::Write(at) => format!("writes[{at}].{field}"),
+            StepPath::Session => format!("session.{field}"),
         }
     }
 }

@@ -87,6 +87,7 @@ impl World {
             method: words[1].into(),
             time,
             used,
+            ..Login::default()
         }
     }
 

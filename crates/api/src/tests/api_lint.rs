@@ -193,7 +193,9 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 (_, "BatchGetPurposeKeys" | "AcknowledgeChanges") => {}
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
-                ("CredentialService", "RecordLogin") => assert!(has("request_id", Type::String), "{what}"),
+                ("CredentialService", "RecordLogin" | "CompleteLogin") => {
+                    assert!(has("request_id", Type::String), "{what}")
+                }
                 (
                     "AccountService" | "CredentialService" | "IdentifierService" | "ItemService"
                     | "LifecycleService" | "PrivacyService",

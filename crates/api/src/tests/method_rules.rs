@@ -28,7 +28,7 @@ const PROMISED: [(Callers, Audit, &str); 13] = [
          MergeAccounts UndoMerge ReleaseIdentifier CreateVerificationCode RedeemVerificationCode"),
     (Callers::With(&[Application, Login]), Audit::Refusals, "CreateAccount BatchChangeAccounts ImportAccounts"),
     (Callers::With(&[Support, Login]), Audit::Refusals, "ListCredentials RevokeCredential"),
-    (Callers::With(&[Login]), Audit::Refusals, "GetLoginRecord RecordLogin AddCredential ReplaceCredential"),
+    (Callers::With(&[Login]), Audit::Refusals, "GetLoginRecord RecordLogin CompleteLogin AddCredential ReplaceCredential"),
     (Callers::With(&[]), Audit::ActsOnAccounts, "PlaceLegalHold GetHeldAccount LiftLegalHold PurgeAccount"),
     (Callers::With(&[]), Audit::Refusals, "GetAccess ListAuditRecords"),
     (Callers::With(&[]), Audit::Acts, "UpdateRealm UpdateAccess RevokeCertificate"),

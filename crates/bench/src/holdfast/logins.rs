@@ -7,13 +7,13 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::{StreamExt, TryStreamExt};
-use holdfast_client::v1::record_login_request::Used;
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::messages;
 use crate::target::Login;
 
 const SESSIONS: &str = "bench_sessions";
+const METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;
 /// A day in 2001, which leaves room for 13 million logins of one account.
 const FIRST_LOGIN: Duration = Duration::from_secs(1_000_000_000);
@@ -62,7 +62,10 @@ pub(super) async fn first(
     let calls = futures::stream::iter(ids).map(|id| async move {
         let request = v1::RecordLoginRequest {
             time: Some((UNIX_EPOCH + FIRST_LOGIN).into()),
-            ..success(messages::name(parent, &id))
+            name: messages::name(parent, &id),
+            result: v1::LoginResult::Success.into(),
+            method: METHOD.to_owned(),
+            ..Default::default()
         };
         client.record_login(request, options).await.map(drop)
     });
@@ -87,29 +90,20 @@ pub(super) async fn whole(
         credential_id: password.credential_id,
         etag: password.etag,
     });
-    let request = v1::RecordLoginRequest {
-        time: Some(time),
-        used: password.map(Used::Password),
-        ..success(record.name.clone())
-    };
-    client.record_login(request, options).await?;
-    let request = v1::PutItemRequest {
-        name: format!(
-            "{}/collections/{SESSIONS}/items/{}",
-            record.name, login.session_key
-        ),
-        value: Some(v1::put_item_request::Value::Data(login.session_value.into())),
-        ..Default::default()
-    };
-    client.put_item(request, options).await?;
-    Ok(record.name.rsplit('/').next().map(str::to_owned))
-}
-
-fn success(name: String) -> v1::RecordLoginRequest {
-    v1::RecordLoginRequest {
-        name,
+    let request = v1::CompleteLoginRequest {
+        name: record.name.clone(),
         result: v1::LoginResult::Success.into(),
-        method: "password".to_owned(),
+        method: METHOD.to_owned(),
+        time: Some(time),
+        password,
+        session: Some(v1::LoginSession {
+            collection: SESSIONS.to_owned(),
+            key: login.session_key,
+            value: Some(v1::login_session::Value::Data(login.session_value.into())),
+            ..Default::default()
+        }),
         ..Default::default()
-    }
+    };
+    client.complete_login(request, options).await?;
+    Ok(record.name.rsplit('/').next().map(str::to_owned))
 }

@@ -22,13 +22,13 @@ use std::time::Duration;
 use holdfast_api::methods::{self, Method};
 use holdfast_storage::schema;
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditedCall, Feature, Millis, RealmNumber,
+    AccountId, AuditEntry, AuditGroup, AuditKind, AuditedCall, Feature, Millis, RealmNumber,
 };
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::check::Check;
 use holdfast_wire::internal::{AuditPart, AuditStep};
-use holdfast_wire::json;
 use holdfast_wire::status::{Problem, Reason, reason_name};
+use holdfast_wire::{json, v1};
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -63,6 +63,8 @@ const TARGET: &str = "audit";
 #[derive(Default)]
 pub(crate) struct Audit {
     collected: Mutex<Collected>,
+    /// Tells that the records must not wait for the next second.
+    filling_up: tokio::sync::Notify,
     /// Locked while records are stored, so that only one task does it.
     waiting: tokio::sync::Mutex<Waiting>,
     /// Which accounts each caller has seen.
@@ -193,10 +195,10 @@ pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reaso
 }
 
 /// Records that a caller has read the credentials of an account.
-pub(crate) fn credentials_read(calls: &Calls, call: &Call, actor: Actor, account: &str) {
+pub(crate) fn credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext, account: &str) {
     let call = AuditedCall {
-        actor: actor.actor,
-        reason: actor.reason,
+        actor: context.actor,
+        reason: context.reason,
         ..audited_call(call, methods::GET_LOGIN_RECORD.name)
     };
     record(calls, AuditKind::CredentialRead, call, [about(account)]);
@@ -263,6 +265,9 @@ fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoI
         };
         collected.add(kind, call.clone(), entry);
     }
+    if collected.is_filling_up() {
+        calls.audit.filling_up.notify_one();
+    }
 }
 
 fn shortened(text: String, bytes_max: usize) -> String {
@@ -275,7 +280,7 @@ fn shortened(text: String, bytes_max: usize) -> String {
 /// Stores the records of this node, as long as it runs.
 pub(crate) async fn keep(calls: Arc<Calls>) {
     loop {
-        tokio::time::sleep(COLLECT).await;
+        drop(tokio::time::timeout(COLLECT, calls.audit.filling_up.notified()).await);
         flush(&calls).await;
     }
 }

@@ -124,7 +124,7 @@ async fn admit(
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, mutation, call).await?;
     feature_level::ensure(writer, features::of_operation(&mutation.operation), call.deadline).await?;
-    if let Operation::Transact(transaction) = &mutation.operation {
+    if let Some(transaction) = mutation.operation.transaction() {
         collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
     // A comparison has no effect from which rights could follow, but it tells of secrets.

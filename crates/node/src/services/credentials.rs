@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, View as _, kind};
+use holdfast_accounts::{self as accounts, ItemsDone, View as _, kind};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountId, CredentialId, Feature};
 use holdfast_wire::convert::credentials as messages;
@@ -61,12 +61,13 @@ impl CredentialService for Service {
         self.call(
             request,
             async |message: v1::GetLoginRecordRequest, call: Call, _permit| {
-                let read = messages::get_login_record(message.clone())?;
+                let has_secrets = !message.credential_kinds.is_empty();
+                let context = message.context.clone().unwrap_or_default();
                 let mut record = leader_reads::answer(&self.calls, message, &call).await?.decoded();
                 self.sight(&call).limit(&mut record.account);
                 // The audit log has it from this node, also if the leader has answered.
-                if !read.kinds.is_empty() {
-                    audit::credentials_read(&self.calls, &call, read.actor, &record.name);
+                if has_secrets {
+                    audit::credentials_read(&self.calls, &call, context, &record.name);
                 }
                 Ok(record)
             },
@@ -79,6 +80,13 @@ impl CredentialService for Service {
         request: Request<v1::RecordLoginRequest>,
     ) -> Result<Response<v1::RecordLoginResponse>, Status> {
         self.mutate(request, messages::record_login).await
+    }
+
+    async fn complete_login(
+        &self,
+        request: Request<v1::CompleteLoginRequest>,
+    ) -> Result<Response<v1::CompleteLoginResponse>, Status> {
+        self.mutate(request, messages::complete_login).await
     }
 }
 
@@ -116,11 +124,9 @@ fn credential(
     account: &AccountId,
     id: CredentialId,
 ) -> Result<Option<v1::Credential>, Failure> {
-    let row = rows
-        .get::<kind::Credentials>(account)
-        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    let mut credentials = row.map(|row| row.value).unwrap_or_default().into_iter();
-    let found = credentials.find(|credential| credential.id == id);
+    let (credentials, _) =
+        accounts::read_credentials(rows, account).map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    let found = credentials.into_iter().find(|credential| credential.id == id);
     Ok(found.map(|credential| messages::to_message(credential, false)))
 }
 
@@ -197,15 +203,54 @@ impl Mutation for v1::RecordLoginRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RecordLoginResponse, Failure> {
-        let (done, rows, index) = changed(calls, messages::record_login(self)?, call, permit).await?;
-        let row = rows
-            .get::<kind::Activity>(&done.account.id)
-            .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
-        let activity = row.map(|row| row.value).unwrap_or_default();
-        Ok(v1::RecordLoginResponse {
-            activity: Some(messages::activity_to_message(activity)),
-            state: convert::accounts::state(done.account.state()).into(),
-            consistency_token: calls.shard.token(done.realm, index),
+        Ok(logged_in(calls, messages::record_login(self)?, call, permit)
+            .await?
+            .0)
+    }
+}
+
+impl Mutation for v1::CompleteLoginRequest {
+    fn feature(&self) -> Option<Feature> {
+        Some(Feature::WholeLogins)
+    }
+
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::CompleteLoginResponse, Failure> {
+        let has_session = self.result() == v1::LoginResult::Success;
+        let (recorded, session) = logged_in(calls, messages::complete_login(self)?, call, permit).await?;
+        Ok(v1::CompleteLoginResponse {
+            activity: recorded.activity,
+            state: recorded.state,
+            consistency_token: recorded.consistency_token,
+            session_etag: match has_session {
+                true => session.revision.to_string(),
+                false => String::new(),
+            },
+            session_expire_time: session.expire_time.map(convert::time::timestamp),
         })
     }
+}
+
+/// Records a login, and returns what became of its session, too.
+async fn logged_in(
+    calls: &Calls,
+    login: mutations::Mutation,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<(v1::RecordLoginResponse, ItemsDone), Failure> {
+    let (done, rows, index) = changed(calls, login, call, permit).await?;
+    let row = rows
+        .get::<kind::Activity>(&done.account.id)
+        .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+    let activity = row.map(|row| row.value).unwrap_or_default();
+    let response = v1::RecordLoginResponse {
+        activity: Some(messages::activity_to_message(activity)),
+        state: convert::accounts::state(done.account.state()).into(),
+        consistency_token: calls.shard.token(done.realm, index),
+    };
+    Ok((response, done.items))
 }

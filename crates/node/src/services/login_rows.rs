@@ -32,11 +32,15 @@ impl View for LoginRows<'_> {
     }
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        if self.with_credentials {
-            self.rows.mention(&RowKey::Credentials(id.clone()))?;
+        let account = self.rows.account(id)?;
+        // It may only be missing from memory.
+        if account.is_none() {
+            if self.with_credentials {
+                self.rows.mention(&RowKey::Credentials(id.clone()))?;
+            }
+            self.rows.mention(&RowKey::Activity(id.clone()))?;
         }
-        self.rows.mention(&RowKey::Activity(id.clone()))?;
-        self.rows.account(id)
+        Ok(account)
     }
 }
 
@@ -66,16 +70,17 @@ impl LoginRows<'_> {
             Ok(found) => found,
             Err(missing) => return Ok(Err(missing)),
         };
-        let credentials = match self.with_credentials {
-            true => self.get::<kind::Credentials>(&account.id)?,
-            false => None,
+        let (credentials, activity) = if self.with_credentials {
+            accounts::read_credentials(self, &account.id)?
+        } else {
+            let activity = self.get::<kind::Activity>(&account.id)?;
+            (Vec::new(), activity.map(|row| row.value).unwrap_or_default())
         };
-        let activity = self.get::<kind::Activity>(&account.id)?;
         Ok(Ok(Login {
             account,
             matched,
-            credentials: credentials.map(|row| row.value).unwrap_or_default(),
-            activity: activity.map(|row| row.value).unwrap_or_default(),
+            credentials,
+            activity,
         }))
     }
 
@@ -131,7 +136,9 @@ pub(super) async fn list(
     read: messages::ListCredentials,
     deadline: Deadline,
 ) -> Result<v1::ListCredentialsResponse, Failure> {
-    let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline).await?;
+    let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
+        .await?
+        .for_mask(None);
     let (wanted, with_credentials) = (LoginAccount::Known(read.account), true);
     let login = fresh.read(|rows| {
         LoginRows {
@@ -159,7 +166,9 @@ pub(super) async fn login_record(
     let with_credentials = !read.kinds.is_empty();
     let mut again = true;
     loop {
-        let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline).await?;
+        let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
+            .await?
+            .for_mask(read.mask.as_ref());
         let login = fresh.read(|rows| {
             LoginRows {
                 rows,

@@ -154,13 +154,8 @@ impl Export {
         let Some(account) = rows.account(person)?.map(|row| row.value) else {
             return Ok(Answer::default());
         };
-        let credentials = rows.get::<kind::Credentials>(person)?.map(|row| row.value);
-        let activity = rows.get::<kind::Activity>(person)?.map(|row| row.value);
-        let mut own = self.personal(
-            account,
-            credentials.unwrap_or_default(),
-            activity.unwrap_or_default(),
-        );
+        let (credentials, activity) = holdfast_accounts::read_credentials(rows, person)?;
+        let mut own = self.personal(account, credentials, activity);
         let decisions = rows
             .get::<kind::Consents>(person)?
             .into_iter()

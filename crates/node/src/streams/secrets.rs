@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{Kind, Versioned, View as _, kind};
+use holdfast_accounts::{Versioned, View as _, kind, read_credentials};
 use holdfast_keys::Keyring;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::RowView;
@@ -42,14 +42,12 @@ impl Secrets {
 
     pub(super) fn of(&self, view: &Arc<dyn View>, id: &AccountId) -> Result<v1::AccountSecrets, EngineError> {
         let rows = RowView::new(view.clone(), self.realm.clone()).opening(&self.ring);
+        let (credentials, activity) = read_credentials(&rows, id)?;
+        let consents = rows.get::<kind::Consents>(id)?.map(|row| row.value);
         Ok(secrets::to_message(
-            beside::<kind::Credentials>(&rows, id)?,
-            beside::<kind::Activity>(&rows, id)?,
-            beside::<kind::Consents>(&rows, id)?,
+            credentials,
+            activity,
+            consents.unwrap_or_default(),
         ))
     }
-}
-
-fn beside<K: Kind<Value: Default>>(rows: &RowView, id: &K::Key) -> Result<K::Value, EngineError> {
-    Ok(rows.get::<K>(id)?.map(|row| row.value).unwrap_or_default())
 }

@@ -98,7 +98,7 @@ pub(crate) fn allow(
 ) -> Result<(), Failure> {
     let caller = &request.caller;
     // The collections may have changed since the call was admitted.
-    if let Operation::Transact(transaction) = &request.operation {
+    if let Some(transaction) = request.operation.transaction() {
         collections::require_for(shard, caller, realm, transaction)?;
     }
     rights.iter().try_for_each(|right| match right {

@@ -114,8 +114,8 @@ impl Verdict {
 pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
     Reading::new(match &request.operation {
         // These read many rows of one family, which are then fetched together.
-        Operation::Transact(_) | Operation::Tidy(_) => Likely::Absent,
-        other if other.creates() => Likely::Absent,
+        Operation::Tidy(_) => Likely::Absent,
+        other if other.transaction().is_some() || other.creates() => Likely::Absent,
         _ => Likely::Present,
     })
 }

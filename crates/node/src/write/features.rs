@@ -46,6 +46,9 @@ pub(crate) fn of_operation(operation: &Operation) -> Feature {
         Operation::AddCredential { new, .. } => of_credential(&new.value),
         Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, of_credential),
         Operation::RevokeCredential { .. } => Feature::Logins,
+        Operation::RecordLogin(login) if login.password.is_some() || login.session.is_some() => {
+            Feature::WholeLogins
+        }
         Operation::RecordLogin(login) => login
             .used
             .as_ref()

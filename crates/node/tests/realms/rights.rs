@@ -165,3 +165,31 @@ async fn support_cannot_make_a_secret_key_lead_to_another_account() {
     assert_eq!(clerk.fails("MergeAccounts", merge.clone()).await, "ROLE_MISSING");
     shop.ok("MergeAccounts", merge).await;
 }
+
+#[tokio::test]
+async fn a_login_with_a_session_needs_the_role_of_its_collection_even_to_count() {
+    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let login_role = json!([{ "caller": "shop", "realm": SHOP, "roles": ["ROLE_LOGIN"] }]);
+    set_access(&ops, json!({ "realmRules": login_role })).await;
+    let collections = json!({ "closed": { "writeRoles": ["ROLE_SUPPORT"] }, "open": {} });
+    ops.set_rule(SHOP, "collections", collections).await;
+    let ann = ops.account(SHOP, "ann").await;
+    let login = |result: &str, collection: &str| {
+        let session = json!({ "collection": collection, "key": "k", "json": "1" });
+        json!({ "name": ann, "result": result, "method": "password", "session": session })
+    };
+    for result in ["LOGIN_RESULT_SUCCESS", "LOGIN_RESULT_FAILURE"] {
+        let refused = shop
+            .call("CompleteLogin", login(result, "closed"))
+            .await
+            .unwrap_err();
+        assert_eq!(
+            (&*refused.reason, &*refused.metadata["collection"]),
+            ("ROLE_MISSING", "closed")
+        );
+    }
+    let listed = ops.ok("ListCredentials", json!({ "name": ann })).await;
+    assert_eq!(listed["activity"], json!({}));
+    shop.ok("CompleteLogin", login("LOGIN_RESULT_SUCCESS", "open"))
+        .await;
+}

@@ -2,9 +2,9 @@
 //! login leaves the account's row as it is.
 
 use bytes::Bytes;
-use holdfast_types::{Family, Idle, LoginActivity, LoginAttempt, Millis, RowKind};
+use holdfast_types::{CredentialId, Family, Idle, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind};
 
-use super::{Damaged, bytes, message};
+use super::{Damaged, array, bytes, message};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Activity;
@@ -24,6 +24,11 @@ pub fn encode(activity: &LoginActivity) -> Bytes {
             since_ms: idle.since.0,
             revision: idle.revision,
         }),
+        password_use: activity.password_use.map(|used| proto::PasswordUse {
+            credential: Bytes::copy_from_slice(used.credential.as_bytes()),
+            revision: used.revision,
+            time_ms: used.time.0,
+        }),
     })
 }
 
@@ -34,7 +39,15 @@ pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
         method: attempt.method,
         time: Millis(attempt.time_ms),
     };
+    let password_use = |used: proto::PasswordUse| {
+        Ok(PasswordUse {
+            credential: CredentialId::from_bytes(array(FAMILY, "the id of a password", &used.credential)?),
+            revision: used.revision,
+            time: Millis(used.time_ms),
+        })
+    };
     Ok(LoginActivity {
+        password_use: row.password_use.map(password_use).transpose()?,
         last_success: row.last_success.map(attempt),
         last_failure: row.last_failure.map(attempt),
         failures: row.failures,
@@ -76,7 +89,7 @@ mod tests {
             last_success: attempt(1),
             last_failure: attempt(2),
             failures: 3,
-            idle: None,
+            ..LoginActivity::default()
         };
         assert_eq!(hex(&encode(&activity)), "0a050a016d100112050a016d10021803");
         let idle = LoginActivity {
@@ -88,5 +101,18 @@ mod tests {
         };
         assert_eq!(hex(&encode(&idle)), "220408041005");
         assert_eq!(decode(encode(&idle)), Ok(idle));
+        let used = LoginActivity {
+            password_use: Some(PasswordUse {
+                credential: CredentialId::from_bytes([6; 16]),
+                revision: 7,
+                time: Millis(8),
+            }),
+            ..LoginActivity::default()
+        };
+        assert_eq!(
+            hex(&encode(&used)),
+            format!("2a160a10{}10071808", "06".repeat(16))
+        );
+        assert_eq!(decode(encode(&used)), Ok(used));
     }
 }

@@ -319,7 +319,7 @@ pub(super) fn login_activity() -> impl Strategy<Value = LoginActivity> {
         last_success,
         last_failure,
         failures,
-        idle: None,
+        ..LoginActivity::default()
     })
 }
 

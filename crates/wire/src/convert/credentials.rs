@@ -1,17 +1,20 @@
 //! Converts the requests of CredentialService, and credentials for its responses.
 
+mod logins;
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_accounts::limits::{IDENTIFIER_BYTES_MAX, PASSKEY_ID_BYTES_MAX};
 use holdfast_accounts::normalize::check_issuer;
-use holdfast_accounts::{Login, LoginName, NewCredential, Operation, ReplaceCredential, Use, UsedCredential};
+use holdfast_accounts::{LoginName, NewCredential, Operation, ReplaceCredential};
 use holdfast_types::{
     Account, AccountId, Actor, Credential, CredentialId, CredentialKind, CredentialValue, Identifier,
     IdentifierKind, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId, RecoveryCode, Rejection,
     Secret, Totp, TotpAlgorithm,
 };
 
+pub use self::logins::{complete_login, record_login};
 use super::accounts::{self, account_name, identifier_to_message, state};
 use super::check::{Check, etag};
 use super::lifecycle::restriction_to_message;
@@ -99,69 +102,6 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<Mutatio
         etag: etag(message.account_etag),
     });
     finish(check, name, request_id, actor, operation)
-}
-
-/// Reads a RecordLogin request.
-pub fn record_login(message: v1::RecordLoginRequest) -> Result<Mutation, Rejection> {
-    let mut check = Check::new();
-    let name = check.account_name("name", &message.name);
-    let succeeded = match message.result() {
-        v1::LoginResult::Success => Some(true),
-        v1::LoginResult::Failure => Some(false),
-        v1::LoginResult::Unspecified => {
-            check.wrong("result", "must be SUCCESS or FAILURE");
-            None
-        }
-    };
-    let time = match message.time {
-        Some(timestamp) => time::millis(&mut check, "time", timestamp).map(Some),
-        None => Some(None),
-    };
-    let used = match message.used {
-        Some(used) => used_credential(&mut check, used).map(Some),
-        None => Some(None),
-    };
-    let request_id = check.request_id("request_id", &message.request_id);
-    let actor = check.actor(None);
-    let login = (|| {
-        Some(Login {
-            succeeded: succeeded?,
-            method: message.method,
-            time: time?,
-            used: used?,
-        })
-    })();
-    finish(check, name, request_id, actor, login.map(Operation::RecordLogin))
-}
-
-fn used_credential(check: &mut Check, used: v1::record_login_request::Used) -> Option<UsedCredential> {
-    use v1::record_login_request::Used;
-    let (path, id, expected, what) = match used {
-        Used::Passkey(used) => {
-            let what = Use::Passkey {
-                sign_count: used.sign_count,
-                backup_state: used.backup_state,
-                user_verified: used.user_verified,
-            };
-            ("passkey", used.credential_id, used.etag, what)
-        }
-        Used::RecoveryCode(used) => {
-            let what = Use::RecoveryCode { index: used.index };
-            ("recovery_code", used.credential_id, used.etag, what)
-        }
-        Used::Password(used) => ("password", used.credential_id, used.etag, Use::Password),
-        Used::Totp(used) => {
-            let what = Use::Totp {
-                time_step: used.time_step,
-            };
-            ("totp", used.credential_id, used.etag, what)
-        }
-    };
-    Some(UsedCredential {
-        id: credential_id(check, &format!("{path}.credential_id"), &id)?,
-        etag: etag(expected),
-        what,
-    })
 }
 
 /// A ListCredentials request.

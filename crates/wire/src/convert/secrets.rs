@@ -73,7 +73,7 @@ pub(super) fn read(
         last_success: attempt("secrets.activity.last_success.time", activity.last_success),
         last_failure: attempt("secrets.activity.last_failure.time", activity.last_failure),
         failures: activity.failures_since_success,
-        idle: None,
+        ..LoginActivity::default()
     };
     let decisions = message.consents.into_iter().enumerate().filter_map(|(at, one)| {
         Some(Decision {

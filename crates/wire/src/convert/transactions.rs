@@ -159,6 +159,37 @@ pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<Mutatio
     )
 }
 
+/// Reads the session of a login.
+pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transaction {
+    use v1::login_session::Value;
+    let (path, collection, key) = (StepPath::Session, message.collection, message.key);
+    check.collection("session.collection", &collection);
+    check.item_key("session.key", &key);
+    let value = match message.value {
+        Some(Value::Data(data)) => ItemValue::Data(data),
+        Some(Value::Json(text)) => ItemValue::Json(text),
+        None => {
+            check.wrong("session.data", "is required, or `json`");
+            ItemValue::Data(Default::default())
+        }
+    };
+    let step = ItemStep {
+        path,
+        place: ItemPlace { collection, key },
+        condition: ItemCondition::Any,
+        action: ItemAction::Put {
+            value,
+            expiry: expiry(check, path, message.ttl, message.expire_time),
+            restored: None,
+        },
+    };
+    check_value(check, &step);
+    Transaction {
+        steps: vec![step],
+        ..Transaction::default()
+    }
+}
+
 fn alone(
     mut check: Check,
     named: Option<Named>,

@@ -49,13 +49,13 @@ impl Problem {
 /// The refusal of the step at `index`.
 pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
     let problem = Problem::of_item(obstacle);
-    let step = match operation {
-        Operation::Transact(transaction) => transaction.steps.get(index as usize),
-        _ => None,
-    };
+    let step = operation
+        .transaction()
+        .and_then(|all| all.steps.get(index as usize));
     let (list, at) = match step.map(|step| step.path) {
         Some(StepPath::Condition(at)) => ("conditions", at),
         Some(StepPath::Write(at)) => ("writes", at),
+        Some(StepPath::Session) => return about("session.key", problem),
         _ if obstacle == ItemObstacle::KeyUnavailable => return about("name", problem),
         _ => return problem,
     };

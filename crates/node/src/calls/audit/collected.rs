@@ -8,8 +8,7 @@ use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditedCall};
 const PART_RECORDS_MAX: usize = 2_000;
 /// Approximate maximum size of their texts, bytes.
 const PART_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of parts in memory. They are full only if calls are answered much faster than
-/// nodes can answer them today.
+/// Maximum number of parts in memory.
 const PARTS_MAX: usize = 32;
 
 /// The records since the last step.
@@ -75,6 +74,11 @@ impl Collected {
                 entries.push(entry);
             }
         }
+    }
+
+    /// Whether so many records wait that they should be stored now.
+    pub(super) fn is_filling_up(&self) -> bool {
+        self.parts.len() > PARTS_MAX / 4
     }
 
     /// Takes all records, and the number of those that were lost.

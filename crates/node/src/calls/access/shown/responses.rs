@@ -203,6 +203,7 @@ shows! {
     ReplaceCredentialRequest,
     RevokeCredentialRequest,
     RecordLoginRequest,
+    CompleteLoginRequest,
     ReleaseIdentifierRequest,
     CreateVerificationCodeRequest,
     GetRealmRequest,

@@ -1,0 +1,110 @@
+//! Converts RecordLogin and CompleteLogin.
+
+use holdfast_accounts::{Login, Operation, Use, UsedCredential};
+use holdfast_types::Rejection;
+
+use super::credential_id;
+use crate::convert::check::{Check, etag};
+use crate::convert::mutations::{Mutation, finish};
+use crate::convert::{time, transactions};
+use crate::v1;
+use crate::v1::record_login_request::Used;
+
+/// Reads a RecordLogin request.
+pub fn record_login(message: v1::RecordLoginRequest) -> Result<Mutation, Rejection> {
+    login(Check::new(), message, Login::default())
+}
+
+/// Reads a CompleteLogin request.
+pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<Mutation, Rejection> {
+    use v1::complete_login_request::Used as Factor;
+    let mut check = Check::new();
+    let session = if message.result() == v1::LoginResult::Success {
+        let session = check.required("session", message.session);
+        session.map(|session| transactions::session(&mut check, session))
+    } else {
+        // Nothing here may keep a failure from counting. A stranger may even choose a part of it.
+        (message.password, message.used) = (None, None);
+        (message.session).map(|session| transactions::session(&mut Check::new(), session))
+    };
+    let more = Login {
+        password: (message.password).and_then(|used| used_credential(&mut check, Used::Password(used))),
+        session: session.map(Box::new),
+        ..Login::default()
+    };
+    let recorded = v1::RecordLoginRequest {
+        name: message.name,
+        result: message.result,
+        method: message.method,
+        time: message.time,
+        request_id: message.request_id,
+        used: message.used.map(|used| match used {
+            Factor::Passkey(used) => Used::Passkey(used),
+            Factor::RecoveryCode(used) => Used::RecoveryCode(used),
+            Factor::Totp(used) => Used::Totp(used),
+        }),
+    };
+    login(check, recorded, more)
+}
+
+/// Reads what both requests have. `more` is the rest.
+fn login(mut check: Check, message: v1::RecordLoginRequest, more: Login) -> Result<Mutation, Rejection> {
+    let name = check.account_name("name", &message.name);
+    let succeeded = match message.result() {
+        v1::LoginResult::Success => Some(true),
+        v1::LoginResult::Failure => Some(false),
+        v1::LoginResult::Unspecified => {
+            check.wrong("result", "must be SUCCESS or FAILURE");
+            None
+        }
+    };
+    let time = match message.time {
+        Some(timestamp) => time::millis(&mut check, "time", timestamp).map(Some),
+        None => Some(None),
+    };
+    let used = match message.used {
+        Some(used) => used_credential(&mut check, used).map(Some),
+        None => Some(None),
+    };
+    let request_id = check.request_id("request_id", &message.request_id);
+    let actor = check.actor(None);
+    let login = (|| {
+        Some(Login {
+            succeeded: succeeded?,
+            method: message.method,
+            time: time?,
+            used: used?,
+            ..more
+        })
+    })();
+    finish(check, name, request_id, actor, login.map(Operation::RecordLogin))
+}
+
+fn used_credential(check: &mut Check, used: Used) -> Option<UsedCredential> {
+    let (path, id, expected, what) = match used {
+        Used::Passkey(used) => {
+            let what = Use::Passkey {
+                sign_count: used.sign_count,
+                backup_state: used.backup_state,
+                user_verified: used.user_verified,
+            };
+            ("passkey", used.credential_id, used.etag, what)
+        }
+        Used::RecoveryCode(used) => {
+            let what = Use::RecoveryCode { index: used.index };
+            ("recovery_code", used.credential_id, used.etag, what)
+        }
+        Used::Password(used) => ("password", used.credential_id, used.etag, Use::Password),
+        Used::Totp(used) => {
+            let what = Use::Totp {
+                time_step: used.time_step,
+            };
+            ("totp", used.credential_id, used.etag, what)
+        }
+    };
+    Some(UsedCredential {
+        id: credential_id(check, &format!("{path}.credential_id"), &id)?,
+        etag: etag(expected),
+        what,
+    })
+}
