@@ -11,6 +11,7 @@ import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.ItemWrite;
 import dev.holdfast.v1.ListItemsRequest;
 import dev.holdfast.v1.ListItemsResponse;
+import dev.holdfast.v1.LoginSession;
 import dev.holdfast.v1.LookupItemRequest;
 import dev.holdfast.v1.TakeItemRequest;
 import dev.holdfast.v1.TakeItemResponse;
@@ -248,6 +249,20 @@ public final class Items {
   /** A write with the expiry of this view. */
   ItemWrite.Builder value(String key) {
     return expiry.toBuilder().setCollection(collection).setKey(key);
+  }
+
+  /** A login's session with the expiry of this view. */
+  LoginSession.Builder session(String key) {
+    if (condition != null) {
+      throw new IllegalStateException("the session of a login takes no condition");
+    }
+    var session = LoginSession.newBuilder().setCollection(collection).setKey(key);
+    if (expiry.hasTtl()) {
+      session.setTtl(expiry.getTtl());
+    } else if (expiry.hasExpireTime()) {
+      session.setExpireTime(expiry.getExpireTime());
+    }
+    return session;
   }
 
   ItemWrite.Builder deletion(String key) {

@@ -127,6 +127,32 @@ public final class Logins {
     return recording(accountId, LoginResult.LOGIN_RESULT_SUCCESS, by(method)).handOver();
   }
 
+  /**
+   * Records a login like {@link #succeeded(String, Proof)}, and stores its session, as one change.
+   * It also fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED
+   * at a node before release 0.5.0.
+   */
+  public CompletedLogin complete(String accountId, Proof proof, NewSession session) {
+    return completing(accountId, proof.use, session).await();
+  }
+
+  /** As {@link #complete(String, Proof, NewSession)}, without blocking. */
+  public CompletableFuture<CompletedLogin> completeAsync(
+      String accountId, Proof proof, NewSession session) {
+    return completing(accountId, proof.use, session).handOver();
+  }
+
+  /** Completes a login without a stored credential, by a method such as {@code google}. */
+  public CompletedLogin complete(String accountId, String method, NewSession session) {
+    return completing(accountId, by(method).build(), session).await();
+  }
+
+  /** As {@link #complete(String, String, NewSession)}, without blocking. */
+  public CompletableFuture<CompletedLogin> completeAsync(
+      String accountId, String method, NewSession session) {
+    return completing(accountId, by(method).build(), session).handOver();
+  }
+
   /** Records a failed login. The realm may suspend the account after too many. */
   public LoginOutcome failed(String accountId, String method) {
     return recording(accountId, LoginResult.LOGIN_RESULT_FAILURE, by(method)).await();
@@ -168,5 +194,36 @@ public final class Logins {
     return holdfast
         .start(CredentialServiceGrpc.getRecordLoginMethod(), request.build(), false)
         .map(done -> new LoginOutcome(done.getState(), LastLogins.of(done.getActivity())));
+  }
+
+  private Pending<CompletedLogin> completing(
+      String accountId, RecordLoginRequest use, NewSession session) {
+    if (!session.realmName.equals(holdfast.realmName())) {
+      throw new IllegalArgumentException("the items must belong to " + holdfast.realmName());
+    }
+    var request =
+        session.request.toBuilder()
+            .setName(holdfast.accountName(accountId))
+            .setResult(LoginResult.LOGIN_RESULT_SUCCESS)
+            .setMethod(use.getMethod());
+    switch (use.getUsedCase()) {
+      case PASSWORD -> request.setPassword(use.getPassword());
+      case PASSKEY -> request.setPasskey(use.getPasskey());
+      case RECOVERY_CODE -> request.setRecoveryCode(use.getRecoveryCode());
+      case TOTP -> request.setTotp(use.getTotp());
+      case USED_NOT_SET -> request.clearUsed();
+    }
+    if (time != null) {
+      request.setTime(Values.timestamp(time));
+    }
+    return holdfast
+        .start(CredentialServiceGrpc.getCompleteLoginMethod(), request.build(), false)
+        .map(
+            done ->
+                new CompletedLogin(
+                    done.getState(),
+                    LastLogins.of(done.getActivity()),
+                    done.getSessionEtag(),
+                    Values.instantOrNull(done.getSessionExpireTime())));
   }
 }

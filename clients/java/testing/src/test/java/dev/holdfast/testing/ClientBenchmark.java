@@ -9,6 +9,7 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.Items;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Logins;
+import dev.holdfast.NewSession;
 import dev.holdfast.Proof;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountServiceGrpc;
@@ -128,7 +129,7 @@ class ClientBenchmark {
     }
   }
 
-  /** Reads the login record, records the login, and puts a session. No password is hashed. */
+  /** Reads the login record, and records the login with its session. No password is hashed. */
   @Test
   void logins() throws Exception {
     Postgres postgres = new Postgres(processes, "schema_equivalent.sql", "schema_items.sql");
@@ -150,8 +151,9 @@ class ClientBenchmark {
           assertEquals(HASH, password.factor().hash().text());
           // Holdfast would skip two rows for a second login within a minute.
           Logins later = logins.at(found.activity().lastSuccess().plusSeconds(60));
-          assertTrue(later.succeeded(found.accountId(), Proof.password(password)).isActive());
-          sessions.put(found.accountId(), sessionKey(), random(SESSION_BYTES));
+          var session = NewSession.of(sessions, sessionKey(), random(SESSION_BYTES));
+          assertTrue(
+              later.complete(found.accountId(), Proof.password(password), session).isActive());
         };
     try (var small = postgres.pool(16);
         var large = postgres.pool(64)) {

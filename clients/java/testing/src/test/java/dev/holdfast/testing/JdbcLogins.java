@@ -8,7 +8,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.UUID;
 
-/** A whole login in PostgreSQL, with the statements of {@code benches/scenarios}. Two commit. */
+/** A whole login in PostgreSQL, on the tables of {@code benches/scenarios}. It commits once. */
 final class JdbcLogins {
   /** Takes the number of the last account, and the hash of the passwords. */
   static final String FILL =
@@ -29,22 +29,17 @@ LEFT JOIN logins l ON l.account_id = a.id LEFT JOIN passwords p ON p.account_id 
 WHERE i.kind = 1 AND i.value = ?
 """;
 
-  private static final String RECORD =
+  private static final String COMPLETE =
       """
       WITH password AS (
         UPDATE passwords SET used = now() WHERE account_id = ? AND version = ? RETURNING 1),
       login AS (
         UPDATE logins SET method = 'password', succeeded = now(), failures = 0
-        WHERE account_id = ? AND EXISTS (SELECT FROM password) RETURNING 1)
-      INSERT INTO requests (request_id, account_id, version)
-      SELECT ?, id, version FROM accounts, login WHERE id = ? RETURNING version
-      """;
-
-  private static final String PUT =
-      """
-      WITH item AS (
+        WHERE account_id = ? AND EXISTS (SELECT FROM password) RETURNING account_id),
+      item AS (
         INSERT INTO items (account_id, collection, key, value, expires)
-        VALUES (?, 'sessions', ?, ?, now() + interval '1 day')
+        SELECT id, 'sessions', ?, ?, now() + interval '1 day'
+        FROM accounts JOIN login ON id = account_id
         ON CONFLICT (account_id, collection, key) DO UPDATE SET value = excluded.value,
           etag = excluded.etag, updated = excluded.updated, expires = excluded.expires
         RETURNING account_id, etag, xmax = 0 AS is_new),
@@ -57,7 +52,7 @@ WHERE i.kind = 1 AND i.value = ?
 
   private JdbcLogins() {}
 
-  /** Returns the hash of the password. One connection serves all three statements. */
+  /** Returns the hash of the password. One connection serves both statements. */
   static String logIn(HikariDataSource pool, String email, String key, byte[] session)
       throws SQLException {
     try (var connection = pool.getConnection();
@@ -66,8 +61,7 @@ WHERE i.kind = 1 AND i.value = ?
       try (var row = read.executeQuery()) {
         assertTrue(row.next());
         String id = row.getString(1);
-        change(connection, RECORD, id, row.getInt(4), id, requestId(), id);
-        change(connection, PUT, id, key, session, requestId());
+        change(connection, COMPLETE, id, row.getInt(4), id, key, session, requestId());
         return row.getString(3);
       }
     }

@@ -21,14 +21,18 @@ import dev.holdfast.Credentials;
 import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.Item;
+import dev.holdfast.Items;
 import dev.holdfast.LastLogins;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Logins;
+import dev.holdfast.NewSession;
 import dev.holdfast.Proof;
 import dev.holdfast.StoredCredential;
 import dev.holdfast.Values;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.v1.Account;
+import dev.holdfast.v1.Collection;
 import dev.holdfast.v1.Purpose;
 import java.time.Duration;
 import java.time.Instant;
@@ -159,6 +163,38 @@ class LoginServiceTest {
     assertEquals(3_000_000_001L, ada().passkeys().get(0).factor().signCount());
     assertTrue(ada().passkeys().get(0).factor().backupState());
     assertThrows(IllegalArgumentException.class, () -> Proof.passkey(stick, 1L << 32, true, null));
+  }
+
+  @Test
+  void aSessionIsStoredOnlyWithItsLogin() {
+    Realms.configure(
+        holdfast, realm -> realm.putCollections("sessions", Collection.getDefaultInstance()));
+    Items sessions = holdfast.items("sessions");
+    credentials.add("ada", new Factor.Totp(new byte[20]));
+    var old = ada().password().orElseThrow();
+    var first = NewSession.of(sessions.expiringAfter(Duration.ofHours(1)), "a", "[1]");
+    Instant then = Instant.parse("2020-01-01T00:00:00Z");
+    var done = logins.at(then).complete("ada", Proof.password(old), first);
+    assertEquals(new LastLogins(then, "password", null, null, 0), done.activity());
+    Item item = sessions.get("ada", "a").orElseThrow();
+    assertEquals(
+        List.of("[1]", done.sessionEtag(), done.sessionExpireTime()),
+        List.of(item.json(), item.etag(), item.expireTime().orElseThrow()));
+
+    credentials.setPassword("ada", NEW);
+    Proof code = Proof.totp(ada().totps().get(0), Instant.now().getEpochSecond() / 30);
+    var refused = NewSession.of(sessions, "hush", "{}");
+    assertReason("ETAG_MISMATCH", () -> logins.complete("ada", Proof.password(old), refused));
+    assertReason("ETAG_MISMATCH", () -> logins.complete("ada", code, refused.ifUnchanged(old)));
+    var second =
+        NewSession.of(sessions, "b", new byte[] {1}).ifUnchanged(ada().password().orElseThrow());
+    assertNull(logins.completeAsync("ada", code, second).join().sessionExpireTime());
+    assertReason("CREDENTIAL_USED", () -> logins.complete("ada", code, refused));
+    holdfast.accounts().restrict("ada", "fraud");
+    assertReason("STATE_FORBIDS", () -> logins.complete("ada", "google", refused));
+    assertEquals(List.of("a", "b"), sessions.list("ada", "").map(Item::key).toList());
+    assertFalse(refused.toString().contains("hush"));
+    assertThrows(IllegalStateException.class, () -> NewSession.of(sessions.ifAbsent(), "c", "{}"));
   }
 
   @Test
