@@ -54,6 +54,36 @@ def test_a_password_logs_in_until_it_is_replaced(holdfast: Client) -> None:
         holdfast.credentials.replace("ada", record.password, Password(OLD))
 
 
+@pytest.mark.holdfast_unique_keys("sessions")
+def test_a_session_is_stored_only_with_its_login(holdfast: Client) -> None:
+    logins, items = holdfast.logins, holdfast.items
+    holdfast.credentials.set_password("ada", OLD)
+    holdfast.credentials.add("ada", RecoveryCodes.of([OLD]))
+    record, hour = read(holdfast), timedelta(hours=1)
+    assert record.password and record.recovery_codes
+    old, code = record.password, Proof.recovery_code(record.recovery_codes, 0)
+    done = logins.complete("ada", Proof.password(old), "sessions", "a", {"n": 1}, ttl=hour)
+    item = items.get("ada", "sessions", "a")
+    assert item and item.value == {"n": 1} and item.expire_time
+    assert (done.session_etag, done.session_expire_time) == (item.etag, item.expire_time)
+    assert done.is_active and done.activity.last_success_method == "password"
+
+    holdfast.credentials.set_password("ada", NEW)
+    for proof, password in ((Proof.password(old), None), (code, old)):
+        with pytest.raises(HoldfastError, match="ETAG_MISMATCH"):
+            logins.complete("ada", proof, "sessions", "refused", {}, password=password)
+    done = logins.complete("ada", code, "sessions", "b", b"\xff", password=read(holdfast).password)
+    assert (done.activity.last_success_method, done.session_expire_time) == ("recovery_code", None)
+    with pytest.raises(HoldfastError, match="CREDENTIAL_USED"):
+        logins.complete("ada", code, "sessions", "refused", {})
+    holdfast.accounts.restrict("ada", "fraud")
+    with pytest.raises(HoldfastError, match="STATE_FORBIDS"):
+        logins.complete("ada", "google", "sessions", "refused", {})
+    assert [one.value for one in items.list("ada", "sessions")] == [{"n": 1}, b"\xff"]
+    session = v1.LoginSession(key="hush", json='"hush"')
+    assert "hush" not in f"{session} {v1.CompleteLoginRequest(session=session)!r}"
+
+
 def test_other_factors_come_back_whole_and_work_once(holdfast: Client) -> None:
     totp = Totp(b"hush" * 5, v1.TOTP_ALGORITHM_SHA256, 8, timedelta(seconds=60))
     passkey = Passkey(b"raw", COSE_KEY, 3, ("usb",), backup_eligible=False, rp_id="example.com")

@@ -33,6 +33,8 @@ export * as v1 from "./gen/v1.js";
 export { ANY_ACCOUNT, type Items } from "./items.js";
 export { JsonText } from "./json.js";
 export {
+  type CompletedLogin,
+  type CompleteLoginOptions,
   type LastLogins,
   type LoginOptions,
   type LoginOutcome,

@@ -15,9 +15,18 @@ import {
   type Totp,
 } from "./factors.js";
 import * as v1 from "./gen/v1.js";
-import { type Account, accountOf, dateOf, idOf } from "./values.js";
+import {
+  type Account,
+  accountOf,
+  contentOf,
+  dateOf,
+  type Expiry,
+  expiryOf,
+  idOf,
+  keyOf,
+} from "./values.js";
 
-const { getLoginRecord, recordLogin } = v1.CredentialService.method;
+const { completeLogin, getLoginRecord, recordLogin } = v1.CredentialService.method;
 const ALL_KINDS = v1.CredentialKindSchema.values.map((one) => one.number).filter(Boolean);
 
 export interface LoginOptions extends Options {
@@ -25,6 +34,11 @@ export interface LoginOptions extends Options {
   only?: v1.CredentialKind[];
   /** Also reads the account, or these fields of it, such as `display_name`. */
   withAccount?: boolean | string[];
+}
+
+export interface CompleteLoginOptions extends Options, Expiry {
+  /** The password that matched beside another factor. The call fails if it has changed. */
+  password?: StoredCredential<Password>;
 }
 
 export interface LastLogins {
@@ -40,6 +54,12 @@ export interface LoginOutcome {
   /** Let the person in only if this is true. */
   readonly isActive: boolean;
   readonly activity: LastLogins;
+}
+
+/** A login whose session is stored. */
+export interface CompletedLogin extends LoginOutcome {
+  readonly sessionEtag: string;
+  readonly sessionExpireTime: Date | undefined;
 }
 
 /** An account's state and its credentials with their secrets, as of one moment. */
@@ -134,6 +154,36 @@ export class Logins {
     const how = typeof proof === "string" ? { method: proof } : proof;
     const request = { ...how, name: this.#client.name(id), result: v1.LoginResult.SUCCESS };
     return outcomeOf(await this.#client.call(recordLogin, request, options));
+  }
+
+  /**
+   * Records a login like `succeeded`, and stores its session like `items.put`, as one change. It
+   * fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED at a
+   * node before release 0.5.0.
+   */
+  async complete(
+    id: string,
+    proof: Proof | string,
+    collection: string,
+    key: string,
+    value: unknown,
+    { password, ttlMs, expireTime, ...options }: CompleteLoginOptions = {},
+  ): Promise<CompletedLogin> {
+    const { method, used }: Proof =
+      typeof proof === "string" ? { method: proof, used: undefined } : proof;
+    const expiry = expiryOf({ ttlMs, expireTime });
+    const request = {
+      name: this.#client.name(id),
+      result: v1.LoginResult.SUCCESS,
+      method,
+      ...(used?.case === "password"
+        ? { password: used.value }
+        : { used, password: password && use(password) }),
+      session: { collection, key: keyOf(key), value: contentOf(value), ...expiry },
+    };
+    const done = await this.#client.call(completeLogin, request, options);
+    const sessionExpireTime = dateOf(done.sessionExpireTime);
+    return { ...outcomeOf(done), sessionEtag: done.sessionEtag, sessionExpireTime };
   }
 
   /** Counts a failure towards the realm's lockout. */

@@ -13,7 +13,7 @@ const email = "ada@example.com";
 
 /** @param {import("node:test").TestContext} t */
 async function start(t) {
-  const client = await testClient(t, { purposes: ["news"] });
+  const client = await testClient(t, { purposes: ["news"], uniqueKeys: ["sessions"] });
   const external = { issuer: "google", subject: "7" };
   await client.accounts.create({ id: "ada", email, external, displayName: "Ada" });
   return client;
@@ -37,6 +37,41 @@ test("a password logs in until it is replaced", async (t) => {
   await credentials.replace("ada", password, Factor.password(NEW));
   await assert.rejects(logins.succeeded("ada", Proof.password(password)), /ETAG_MISMATCH/);
   await assert.rejects(credentials.replace("ada", password, Factor.password(OLD)), /ETAG_MISMATCH/);
+});
+
+test("a session is stored only with its login", async (t) => {
+  const { accounts, credentials, items, logins } = await start(t);
+  await credentials.setPassword("ada", OLD);
+  await credentials.add("ada", Factor.recoveryCodes([OLD]));
+  const { password: old, recoveryCodes } = (await logins.findById("ada")) ?? {};
+  assert.ok(old && recoveryCodes);
+  const [first, code] = [Proof.password(old), Proof.recoveryCode(recoveryCodes, 0)];
+  const done = await logins.complete("ada", first, "sessions", "a", { n: 1 }, { ttlMs: 3_600_000 });
+  const item = await items.get("ada", "sessions", "a");
+  assert.ok(item?.expireTime && done.isActive);
+  assert.deepEqual(
+    [item.value, item.etag, item.expireTime, done.activity.lastSuccessMethod],
+    [{ n: 1 }, done.sessionEtag, done.sessionExpireTime, "password"],
+  );
+
+  /** @type {(proof: Proof | string, options?: object) => Promise<unknown>} */
+  const refused = (proof, options) => logins.complete("ada", proof, "sessions", "no", {}, options);
+  await credentials.setPassword("ada", NEW);
+  await assert.rejects(refused(first), /ETAG_MISMATCH/);
+  await assert.rejects(refused(code, { password: old }), /ETAG_MISMATCH/);
+  const password = (await logins.findById("ada"))?.password;
+  await logins.complete("ada", code, "sessions", "b", Uint8Array.of(255), { password });
+  assert.deepEqual((await items.get("ada", "sessions", "b"))?.value, Uint8Array.of(255));
+  await assert.rejects(refused(code), /CREDENTIAL_USED/);
+  await accounts.restrict("ada", "fraud");
+  await assert.rejects(refused("google"), /STATE_FORBIDS/);
+  assert.equal(await items.get("ada", "sessions", "no"), undefined);
+
+  // An earlier call may have used this ID, so the error carries the request.
+  const late = { requestId: newRequestId(), timeoutMs: 0 };
+  const error = await logins.complete("ada", "x", "sessions", "hush", "hush", late).catch((e) => e);
+  assert.equal(error.request.session.key, "hush");
+  assert.doesNotMatch(printed([error, error.request]), /hush/);
 });
 
 test("other factors come back whole, and work once", async (t) => {

@@ -26,7 +26,7 @@ from ._errors import (
 from ._factors import Factor, Passkey, Password, RecoveryCode, RecoveryCodes, StoredCredential, Totp
 from ._items import ANY_ACCOUNT
 from ._json import JsonText
-from ._logins import LastLogins, LoginOutcome, LoginRecord, Proof
+from ._logins import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof
 from ._observe import Attempt
 from ._secrets import Secret
 from ._transaction import AsyncTransaction, TransactionResult
@@ -41,6 +41,7 @@ __all__ = [
     "Attempt",
     "Client",
     "Code",
+    "CompletedLogin",
     "Config",
     "ConflictError",
     "ConsentDecision",

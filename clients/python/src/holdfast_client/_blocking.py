@@ -155,6 +155,7 @@ class Logins(_Blocking):
     find_by_passkey = _blocking(AsyncLogins.find_by_passkey)
     find_external = _blocking(AsyncLogins.find_external)
     succeeded = _blocking(AsyncLogins.succeeded)
+    complete = _blocking(AsyncLogins.complete)
     failed = _blocking(AsyncLogins.failed)
 
 

@@ -3,7 +3,7 @@
 import operator
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Self, Unpack, cast
 
 from . import v1
@@ -18,7 +18,7 @@ from ._factors import (
     credential_of,
 )
 from ._typed import Typed, found
-from ._values import Account, id_of, time_of
+from ._values import Account, content_of, expiry_of, id_of, key_of, time_of
 
 _ALL_KINDS = [name for name, number in v1.CredentialKind.items() if number]
 
@@ -59,6 +59,14 @@ class LoginOutcome:
     def is_active(self) -> bool:
         """Let the person in only if this is true."""
         return self.state == v1.ACCOUNT_STATE_ACTIVE
+
+
+@dataclass(frozen=True)
+class CompletedLogin(LoginOutcome):
+    """A login whose session is stored."""
+
+    session_etag: str
+    session_expire_time: datetime | None
 
 
 @dataclass(frozen=True)
@@ -128,6 +136,12 @@ class Proof:
         return cls("passkey", used, sign_count=sign_count, **flags)
 
 
+def _fields_of(proof: Proof | str) -> dict[str, Any]:
+    if isinstance(proof, str):
+        return {"method": proof}
+    return {"method": proof.method, proof.method: proof._use}
+
+
 class AsyncLogins(Typed):
     """The calls of a login service. They need the role `login`."""
 
@@ -161,12 +175,42 @@ class AsyncLogins(Typed):
 
         It fails with CREDENTIAL_USED or ETAG_MISMATCH if the proof is spent or outdated.
         """
-        how = (
-            {"method": proof}
-            if isinstance(proof, str)
-            else {"method": proof.method, proof.method: proof._use}
+        return await self._record(id, options, result=v1.LOGIN_RESULT_SUCCESS, **_fields_of(proof))
+
+    async def complete(
+        self,
+        id: str,
+        proof: Proof | str,
+        collection: str,
+        key: str,
+        value: Any,
+        *,
+        password: StoredCredential[Password] | None = None,
+        ttl: timedelta | None = None,
+        expire_time: datetime | None = None,
+        **options: Unpack[Options],
+    ) -> CompletedLogin:
+        """Records a login like `succeeded`, and stores its session like `items.put`, as one change.
+
+        `password` is the one that matched beside another factor. The call fails if it has changed.
+        It fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED
+        at a node before release 0.5.0.
+        """
+        beside = _fields_of(Proof.password(password)) if password else {}
+        session = content_of(value) | expiry_of(ttl, expire_time)
+        request = v1.CompleteLoginRequest(
+            name=self._client.name(id),
+            result=v1.LOGIN_RESULT_SUCCESS,
+            session=v1.LoginSession(collection=collection, key=key_of(key), **session),
+            **beside | _fields_of(proof),
         )
-        return await self._record(id, options, result=v1.LOGIN_RESULT_SUCCESS, **how)
+        response = await self._client.call(request, **options)
+        return CompletedLogin(
+            response.state,
+            LastLogins.of(response.activity),
+            response.session_etag,
+            time_of(response, "session_expire_time"),
+        )
 
     async def failed(self, id: str, method: str, **options: Unpack[Options]) -> LoginOutcome:
         """Counts a failure towards the realm's lockout."""
