@@ -1,6 +1,6 @@
 """Compares what a person presents with the credentials that Holdfast stores.
 
-A comparison that succeeds returns the field of `RecordLogin` that names the credential.
+A comparison that succeeds returns the field of `CompleteLogin` that names the credential.
 Holdfast then decides whether the code or signature was used before.
 """
 
@@ -110,7 +110,7 @@ def check_passkey(
             signed = webauthn.verify_authentication_response(
                 **ceremony(response, challenge, origin, b64decode(passkey["rawId"])),
                 credential_public_key=b64decode(passkey["publicKey"]),
-                credential_current_sign_count=0,  # RecordLogin compares the counters.
+                credential_current_sign_count=0,  # Holdfast compares the counters.
             )
         except (WebAuthnException, LookupError, ValueError):
             continue

@@ -24,7 +24,7 @@ from webauthn.helpers.exceptions import WebAuthnException
 ADDRESS, ORIGIN = sys.argv[1], sys.argv[-1]
 REALM, EMAIL, ACTIVE = "realms/default", "IDENTIFIER_KIND_EMAIL", "ACCOUNT_STATE_ACTIVE"
 # Why Holdfast refuses a login whose comparison has succeeded.
-STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH")
+STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH", "STATE_FORBIDS")
 # Why it refuses a token or a challenge.
 GONE = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS")
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
@@ -78,10 +78,19 @@ def finish_actions(name: str, *done: str) -> None:
         change(rpc, account={"name": name}, etag=account["etag"], **edit)
 
 
+def password_in(record: Json) -> Json:
+    """The account's password. Empty if it has none."""
+    return next((one for one in record["credentials"] if "passwordHash" in one), {})
+
+
 def hash_in(record: Json) -> str:
-    """The hash of the account's password. Empty if it has none."""
-    found = (one for one in record.get("credentials", []) if "passwordHash" in one)
-    return next((one["passwordHash"]["hash"] for one in found), "")
+    return str(password_in(record).get("passwordHash", {}).get("hash", ""))
+
+
+def check_password(record: Json, password: str) -> Json | None:
+    if (stored := hash_in(record)) and comparison.matches(password, stored):
+        return {"password": comparison.use(password_in(record))}
+    return None
 
 
 def key(secret: str) -> str:
@@ -108,38 +117,45 @@ def use_up(account: str, collection: str, secret: str) -> None:
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
 
-def session(account: str, password_hash: str, old: str | None = None) -> Json:
-    """Issues a refresh token. Its key depends on the password's hash, so a reset ends it."""
+def token_at(secret: str, password_hash: str) -> Json:
+    """A refresh token's key depends on the password's hash, so a reset ends the token."""
+    return {"collection": "refresh_tokens", "key": key(secret + key(password_hash))}
 
-    def at(secret: str) -> Json:
-        return {"collection": "refresh_tokens", "key": key(secret + key(password_hash))}
 
-    secret = secrets.token_urlsafe(32)
-    conditions, writes = [], [at(secret) | {"json": "{}"}]
-    if old is not None:
-        # With two changes, a logout between them would miss the session.
-        conditions.append(at(old) | {"exists": True})
-        writes.append(at(old) | {"delete": True})
-    change("ItemService/Transact", name=account, conditions=conditions, writes=writes)
+def session(account: str, secret: str) -> Json:
     token = f"{secret}.{account.rpartition('/')[2]}"
     return {"account": account, "refresh_token": token}
+
+
+def renew(account: str, old: Json, password_hash: str) -> str:
+    """Replaces a refresh token, and returns the new one's secret."""
+    secret = secrets.token_urlsafe(32)
+    # With two changes, a logout between them would miss the session.
+    conditions = [old | {"exists": True}]
+    writes = [token_at(secret, password_hash) | {"json": "{}"}, old | {"delete": True}]
+    change("ItemService/Transact", name=account, conditions=conditions, writes=writes)
+    return secret
 
 
 def end_sessions(account: str) -> None:
     change("ItemService/DeleteCollection", name=f"{account}/collections/refresh_tokens")
 
 
-def admit(record: Json, method: str, used: Json | None) -> None:
-    """Records a login, and raises unless it succeeds. All failures get the same answer."""
+def admit(record: Json, method: str, used: Json | None) -> str:
+    """Records a login with its refresh token, and returns the token's secret.
+
+    It raises unless the login succeeds. All failures get the same answer.
+    """
     if may_log_in(record):
-        rpc = "CredentialService/RecordLogin"
         login = {"name": record["name"], "method": method}
         with unless(*STALE):
             if used:
-                now = change(rpc, result="LOGIN_RESULT_SUCCESS", **login, **used)
-                if now["state"] == ACTIVE:
-                    return
-        change(rpc, result="LOGIN_RESULT_FAILURE", **login)
+                secret = secrets.token_urlsafe(32)
+                token = token_at(secret, hash_in(record)) | {"json": "{}"}
+                success = {"result": "LOGIN_RESULT_SUCCESS", "session": token, **used}
+                change("CredentialService/CompleteLogin", **login, **success)
+                return secret
+        change("CredentialService/RecordLogin", result="LOGIN_RESULT_FAILURE", **login)
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
 
@@ -208,24 +224,26 @@ class LoginService(BaseHTTPRequestHandler):
         record = find_login(*kinds, identifier=email)
         found = record["credentials"]
         factors = [one for one in found if comparison.is_second_factor(one, ORIGIN)]
-        old: Json = next((one for one in found if "passwordHash" in one), {})
-        stored, used = hash_in(record), None
-        if stored and comparison.matches(password, stored):
-            used = {"password": comparison.use(old)}
-            if factors:
-                used = comparison.check_code(code, factors)
+        stored, used = hash_in(record), check_password(record, password)
+        if used and factors:
+            factor = comparison.check_code(code, factors)
+            used = used | factor if factor else None
         if stored.startswith(comparison.SCRYPT):
-            admit(record, "password", used)
-            return session(record["name"], stored)
+            secret = admit(record, "password", used)
+            return session(record["name"], secret)
         # The hash is outdated or missing. A new one is computed even for a failure, because
         # a quick answer would reveal who has no account.
-        new = {"passwordHash": {"hash": comparison.hash_password(password)}}
-        admit(record, "password", used)
+        new_hash = comparison.hash_password(password)
+        # The login comes first, because a new hash resets the failures and ends the codes.
+        secret = admit(record, "password", used)
         with suppress(CallError):  # The next login tries again.
+            new = {"passwordHash": {"hash": new_hash}}
+            old = password_in(record)
             replacement = comparison.use(old, name=record["name"], credential=new)
             change("CredentialService/ReplaceCredential", **replacement)
-            stored = new["passwordHash"]["hash"]
-        return session(record["name"], stored)
+            # The new hash has ended the token.
+            secret = renew(record["name"], token_at(secret, stored), new_hash)
+        return session(record["name"], secret)
 
     def post_refresh(self, refresh_token: str) -> Json:
         """Exchanges a refresh token for a new one."""
@@ -234,7 +252,9 @@ class LoginService(BaseHTTPRequestHandler):
         with unless(*GONE, "INVALID_FIELD"):
             record = find_login("PASSWORD_HASH", name=account)
             if may_log_in(record):
-                return session(account, hash_in(record), secret)
+                stored = hash_in(record)
+                new = renew(account, token_at(secret, stored), stored)
+                return session(account, new)
         raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
     def post_log_out(self, account: str) -> Json:
@@ -278,11 +298,11 @@ class LoginService(BaseHTTPRequestHandler):
             for one in passkeys
             if comparison.is_second_factor(one, ORIGIN)
         ]
-        needs_password = used and used["passkey"]["credentialId"] in factors
-        if needs_password and not comparison.matches(password, hash_in(record)):
-            used = None
-        admit(record, "passkey", used)
-        return session(record["name"], hash_in(record))
+        if used and used["passkey"]["credentialId"] in factors:
+            matched = check_password(record, password)
+            used = used | matched if matched else None
+        secret = admit(record, "passkey", used)
+        return session(record["name"], secret)
 
     def post_new_email(self, account: str, old: str, new: str, code: str = "") -> Json:
         """Returns a code to mail to the new address. With the code, changes the address."""
