@@ -32,8 +32,9 @@ const (
 // client libraries.
 type BatchServiceClient interface {
 	// Carries out up to 100 independent calls at the same time, and answers each when it ends. Each
-	// call has the deadline, request id, roles, share, permit, audit record and trace that it would
-	// have alone. All have the caller of the batch. They take effect in any order.
+	// call has the deadline, request id, roles, share, audit record and trace that it would have
+	// alone. All have the caller of the batch. They take effect in any order, so a read need not see
+	// a change of its own batch.
 	//
 	// A batch with too many calls, or with a method that is not allowed in it, fails with
 	// INVALID_FIELD before any call begins. If the stream breaks later, the calls without an answer
@@ -79,8 +80,9 @@ type BatchService_BatchClient = grpc.ServerStreamingClient[BatchResponse]
 // client libraries.
 type BatchServiceServer interface {
 	// Carries out up to 100 independent calls at the same time, and answers each when it ends. Each
-	// call has the deadline, request id, roles, share, permit, audit record and trace that it would
-	// have alone. All have the caller of the batch. They take effect in any order.
+	// call has the deadline, request id, roles, share, audit record and trace that it would have
+	// alone. All have the caller of the batch. They take effect in any order, so a read need not see
+	// a change of its own batch.
 	//
 	// A batch with too many calls, or with a method that is not allowed in it, fails with
 	// INVALID_FIELD before any call begins. If the stream breaks later, the calls without an answer

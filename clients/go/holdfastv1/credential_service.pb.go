@@ -211,7 +211,7 @@ type Credential struct {
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When it was last replaced.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
-	// When RecordLogin last named it, within a minute. Unset: never.
+	// When a recorded login last named it, within a minute. Unset: never.
 	LastUseTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=last_use_time,json=lastUseTime,proto3" json:"last_use_time,omitempty"`
 	// What a login is checked against. Exactly one must be set in AddCredential.
 	//
@@ -2185,6 +2185,382 @@ func (x *RecordLoginResponse) GetState() AccountState {
 	return AccountState_ACCOUNT_STATE_UNSPECIFIED
 }
 
+// Request of CompleteLogin.
+type CompleteLoginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The account, `realms/{realm}/accounts/{account}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Whether the login succeeded. For a failure, the credentials below are ignored.
+	Result LoginResult `protobuf:"varint,2,opt,name=result,proto3,enum=holdfast.v1.LoginResult" json:"result,omitempty"`
+	// As in RecordLogin.
+	Method string `protobuf:"bytes,3,opt,name=method,proto3" json:"method,omitempty"`
+	// As in RecordLogin. The session's lifetime counts from now.
+	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
+	// What a successful login uses up. If it was used before, the request fails with CREDENTIAL_USED.
+	//
+	// Types that are valid to be assigned to Used:
+	//
+	//	*CompleteLoginRequest_Passkey
+	//	*CompleteLoginRequest_RecoveryCode
+	//	*CompleteLoginRequest_Totp
+	Used isCompleteLoginRequest_Used `protobuf_oneof:"used"`
+	// The password of a successful login, also beside what it uses up. The request fails if the
+	// password was changed meanwhile.
+	Password *PasswordUse `protobuf:"bytes,9,opt,name=password,proto3" json:"password,omitempty"`
+	// Required for a success. Of a failure's session, only the caller's role for its collection is
+	// checked.
+	Session *LoginSession `protobuf:"bytes,10,opt,name=session,proto3" json:"session,omitempty"`
+	// UUIDv7 that identifies this request; a retry must send the same one. Scoped by realm and
+	// caller. Required, because without it a retry could take effect twice.
+	RequestId     string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompleteLoginRequest) Reset() {
+	*x = CompleteLoginRequest{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompleteLoginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompleteLoginRequest) ProtoMessage() {}
+
+func (x *CompleteLoginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompleteLoginRequest.ProtoReflect.Descriptor instead.
+func (*CompleteLoginRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *CompleteLoginRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CompleteLoginRequest) GetResult() LoginResult {
+	if x != nil {
+		return x.Result
+	}
+	return LoginResult_LOGIN_RESULT_UNSPECIFIED
+}
+
+func (x *CompleteLoginRequest) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *CompleteLoginRequest) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetUsed() isCompleteLoginRequest_Used {
+	if x != nil {
+		return x.Used
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetPasskey() *PasskeyUse {
+	if x != nil {
+		if x, ok := x.Used.(*CompleteLoginRequest_Passkey); ok {
+			return x.Passkey
+		}
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetRecoveryCode() *RecoveryCodeUse {
+	if x != nil {
+		if x, ok := x.Used.(*CompleteLoginRequest_RecoveryCode); ok {
+			return x.RecoveryCode
+		}
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetTotp() *TotpUse {
+	if x != nil {
+		if x, ok := x.Used.(*CompleteLoginRequest_Totp); ok {
+			return x.Totp
+		}
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetPassword() *PasswordUse {
+	if x != nil {
+		return x.Password
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetSession() *LoginSession {
+	if x != nil {
+		return x.Session
+	}
+	return nil
+}
+
+func (x *CompleteLoginRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+type isCompleteLoginRequest_Used interface {
+	isCompleteLoginRequest_Used()
+}
+
+type CompleteLoginRequest_Passkey struct {
+	// A signature of a passkey.
+	Passkey *PasskeyUse `protobuf:"bytes,5,opt,name=passkey,proto3,oneof"`
+}
+
+type CompleteLoginRequest_RecoveryCode struct {
+	// A recovery code.
+	RecoveryCode *RecoveryCodeUse `protobuf:"bytes,6,opt,name=recovery_code,json=recoveryCode,proto3,oneof"`
+}
+
+type CompleteLoginRequest_Totp struct {
+	// A code of an authenticator app.
+	Totp *TotpUse `protobuf:"bytes,8,opt,name=totp,proto3,oneof"`
+}
+
+func (*CompleteLoginRequest_Passkey) isCompleteLoginRequest_Used() {}
+
+func (*CompleteLoginRequest_RecoveryCode) isCompleteLoginRequest_Used() {}
+
+func (*CompleteLoginRequest_Totp) isCompleteLoginRequest_Used() {}
+
+// The session of a login: an item of its account. It replaces one with the same key.
+type LoginSession struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The item's collection.
+	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// Its key, 1 to 512 bytes.
+	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Required. At most `Collection.value_bytes_max`.
+	//
+	// Types that are valid to be assigned to Value:
+	//
+	//	*LoginSession_Data
+	//	*LoginSession_Json
+	Value isLoginSession_Value `protobuf_oneof:"value"`
+	// As in PutItem.
+	Ttl *durationpb.Duration `protobuf:"bytes,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// As in PutItem.
+	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginSession) Reset() {
+	*x = LoginSession{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginSession) ProtoMessage() {}
+
+func (x *LoginSession) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoginSession.ProtoReflect.Descriptor instead.
+func (*LoginSession) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *LoginSession) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *LoginSession) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *LoginSession) GetValue() isLoginSession_Value {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *LoginSession) GetData() []byte {
+	if x != nil {
+		if x, ok := x.Value.(*LoginSession_Data); ok {
+			return x.Data
+		}
+	}
+	return nil
+}
+
+func (x *LoginSession) GetJson() string {
+	if x != nil {
+		if x, ok := x.Value.(*LoginSession_Json); ok {
+			return x.Json
+		}
+	}
+	return ""
+}
+
+func (x *LoginSession) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *LoginSession) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+type isLoginSession_Value interface {
+	isLoginSession_Value()
+}
+
+type LoginSession_Data struct {
+	// Any bytes.
+	Data []byte `protobuf:"bytes,3,opt,name=data,proto3,oneof"`
+}
+
+type LoginSession_Json struct {
+	// A JSON text.
+	Json string `protobuf:"bytes,4,opt,name=json,proto3,oneof"`
+}
+
+func (*LoginSession_Data) isLoginSession_Value() {}
+
+func (*LoginSession_Json) isLoginSession_Value() {}
+
+// Response of CompleteLogin.
+type CompleteLoginResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The last logins, this one included.
+	Activity *LoginActivity `protobuf:"bytes,1,opt,name=activity,proto3" json:"activity,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	// The state of the account. It is SUSPENDED if this was one failure too many. A late retry gets
+	// the state that the account has then.
+	State AccountState `protobuf:"varint,3,opt,name=state,proto3,enum=holdfast.v1.AccountState" json:"state,omitempty"`
+	// The etag of the session's item. Empty after a failed login.
+	SessionEtag string `protobuf:"bytes,4,opt,name=session_etag,json=sessionEtag,proto3" json:"session_etag,omitempty"`
+	// When the session expires. Unset: never, or the login has failed.
+	SessionExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=session_expire_time,json=sessionExpireTime,proto3" json:"session_expire_time,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *CompleteLoginResponse) Reset() {
+	*x = CompleteLoginResponse{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompleteLoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompleteLoginResponse) ProtoMessage() {}
+
+func (x *CompleteLoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompleteLoginResponse.ProtoReflect.Descriptor instead.
+func (*CompleteLoginResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *CompleteLoginResponse) GetActivity() *LoginActivity {
+	if x != nil {
+		return x.Activity
+	}
+	return nil
+}
+
+func (x *CompleteLoginResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
+func (x *CompleteLoginResponse) GetState() AccountState {
+	if x != nil {
+		return x.State
+	}
+	return AccountState_ACCOUNT_STATE_UNSPECIFIED
+}
+
+func (x *CompleteLoginResponse) GetSessionEtag() string {
+	if x != nil {
+		return x.SessionEtag
+	}
+	return ""
+}
+
+func (x *CompleteLoginResponse) GetSessionExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SessionExpireTime
+	}
+	return nil
+}
+
 var File_holdfast_v1_credential_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_credential_service_proto_rawDesc = "" +
@@ -2355,7 +2731,38 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x13RecordLoginResponse\x126\n" +
 	"\bactivity\x18\x01 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12/\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\x05state*\xaf\x01\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\x05state\"\x86\x04\n" +
+	"\x14CompleteLoginRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x126\n" +
+	"\x06result\x18\x02 \x01(\x0e2\x18.holdfast.v1.LoginResultB\x04\xe2A\x01\x02R\x06result\x12\x1c\n" +
+	"\x06method\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x06method\x124\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x01R\x04time\x123\n" +
+	"\apasskey\x18\x05 \x01(\v2\x17.holdfast.v1.PasskeyUseH\x00R\apasskey\x12C\n" +
+	"\rrecovery_code\x18\x06 \x01(\v2\x1c.holdfast.v1.RecoveryCodeUseH\x00R\frecoveryCode\x12*\n" +
+	"\x04totp\x18\b \x01(\v2\x14.holdfast.v1.TotpUseH\x00R\x04totp\x12:\n" +
+	"\bpassword\x18\t \x01(\v2\x18.holdfast.v1.PasswordUseB\x04\xe2A\x01\x01R\bpassword\x129\n" +
+	"\asession\x18\n" +
+	" \x01(\v2\x19.holdfast.v1.LoginSessionB\x04\xe2A\x01\x01R\asession\x12#\n" +
+	"\n" +
+	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestIdB\x06\n" +
+	"\x04used\"\xf7\x01\n" +
+	"\fLoginSession\x12$\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\n" +
+	"collection\x12\x16\n" +
+	"\x03key\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12\x14\n" +
+	"\x04data\x18\x03 \x01(\fH\x00R\x04data\x12\x14\n" +
+	"\x04json\x18\x04 \x01(\tH\x00R\x04json\x121\n" +
+	"\x03ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x03ttl\x12A\n" +
+	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x01R\n" +
+	"expireTimeB\a\n" +
+	"\x05value\"\x9c\x02\n" +
+	"\x15CompleteLoginResponse\x126\n" +
+	"\bactivity\x18\x01 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12/\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\x05state\x12!\n" +
+	"\fsession_etag\x18\x04 \x01(\tR\vsessionEtag\x12J\n" +
+	"\x13session_expire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x11sessionExpireTime*\xaf\x01\n" +
 	"\x0eCredentialKind\x12\x1f\n" +
 	"\x1bCREDENTIAL_KIND_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dCREDENTIAL_KIND_PASSWORD_HASH\x10\x01\x12\x1b\n" +
@@ -2370,7 +2777,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\vLoginResult\x12\x1c\n" +
 	"\x18LOGIN_RESULT_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14LOGIN_RESULT_SUCCESS\x10\x01\x12\x18\n" +
-	"\x14LOGIN_RESULT_FAILURE\x10\x022\xf9\x05\n" +
+	"\x14LOGIN_RESULT_FAILURE\x10\x022\xec\x06\n" +
 	"\x11CredentialService\x12q\n" +
 	"\rAddCredential\x12!.holdfast.v1.AddCredentialRequest\x1a\".holdfast.v1.AddCredentialResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\x05login8\x01@\x01\x12}\n" +
@@ -2381,6 +2788,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x0fListCredentials\x12#.holdfast.v1.ListCredentialsRequest\x1a$.holdfast.v1.ListCredentialsResponse\"\"\x92\x8a#\x1e\b\x01\x10\x02\x18\x02 \x05(<2\asupport2\x05login8\x01@\x01\x12t\n" +
 	"\x0eGetLoginRecord\x12\".holdfast.v1.GetLoginRecordRequest\x1a#.holdfast.v1.GetLoginRecordResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\x05login8\x01@\x01\x12k\n" +
 	"\vRecordLogin\x12\x1f.holdfast.v1.RecordLoginRequest\x1a .holdfast.v1.RecordLoginResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\x05login8\x01@\x01\x12q\n" +
+	"\rCompleteLogin\x12!.holdfast.v1.CompleteLoginRequest\x1a\".holdfast.v1.CompleteLoginResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\x05login8\x01@\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
@@ -2397,7 +2806,7 @@ func file_holdfast_v1_credential_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_credential_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_holdfast_v1_credential_service_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_holdfast_v1_credential_service_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_holdfast_v1_credential_service_proto_goTypes = []any{
 	(CredentialKind)(0),               // 0: holdfast.v1.CredentialKind
 	(TotpAlgorithm)(0),                // 1: holdfast.v1.TotpAlgorithm
@@ -2426,78 +2835,95 @@ var file_holdfast_v1_credential_service_proto_goTypes = []any{
 	(*PasswordUse)(nil),               // 24: holdfast.v1.PasswordUse
 	(*TotpUse)(nil),                   // 25: holdfast.v1.TotpUse
 	(*RecordLoginResponse)(nil),       // 26: holdfast.v1.RecordLoginResponse
-	(*timestamppb.Timestamp)(nil),     // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 28: google.protobuf.Duration
-	(*RequestContext)(nil),            // 29: holdfast.v1.RequestContext
-	(*Consistency)(nil),               // 30: holdfast.v1.Consistency
-	(IdentifierKind)(0),               // 31: holdfast.v1.IdentifierKind
-	(*fieldmaskpb.FieldMask)(nil),     // 32: google.protobuf.FieldMask
-	(*Identifier)(nil),                // 33: holdfast.v1.Identifier
-	(AccountState)(0),                 // 34: holdfast.v1.AccountState
-	(*Restriction)(nil),               // 35: holdfast.v1.Restriction
-	(*Account)(nil),                   // 36: holdfast.v1.Account
+	(*CompleteLoginRequest)(nil),      // 27: holdfast.v1.CompleteLoginRequest
+	(*LoginSession)(nil),              // 28: holdfast.v1.LoginSession
+	(*CompleteLoginResponse)(nil),     // 29: holdfast.v1.CompleteLoginResponse
+	(*timestamppb.Timestamp)(nil),     // 30: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 31: google.protobuf.Duration
+	(*RequestContext)(nil),            // 32: holdfast.v1.RequestContext
+	(*Consistency)(nil),               // 33: holdfast.v1.Consistency
+	(IdentifierKind)(0),               // 34: holdfast.v1.IdentifierKind
+	(*fieldmaskpb.FieldMask)(nil),     // 35: google.protobuf.FieldMask
+	(*Identifier)(nil),                // 36: holdfast.v1.Identifier
+	(AccountState)(0),                 // 37: holdfast.v1.AccountState
+	(*Restriction)(nil),               // 38: holdfast.v1.Restriction
+	(*Account)(nil),                   // 39: holdfast.v1.Account
 }
 var file_holdfast_v1_credential_service_proto_depIdxs = []int32{
-	27, // 0: holdfast.v1.Credential.create_time:type_name -> google.protobuf.Timestamp
-	27, // 1: holdfast.v1.Credential.update_time:type_name -> google.protobuf.Timestamp
-	27, // 2: holdfast.v1.Credential.last_use_time:type_name -> google.protobuf.Timestamp
+	30, // 0: holdfast.v1.Credential.create_time:type_name -> google.protobuf.Timestamp
+	30, // 1: holdfast.v1.Credential.update_time:type_name -> google.protobuf.Timestamp
+	30, // 2: holdfast.v1.Credential.last_use_time:type_name -> google.protobuf.Timestamp
 	4,  // 3: holdfast.v1.Credential.password_hash:type_name -> holdfast.v1.PasswordHash
 	5,  // 4: holdfast.v1.Credential.passkey:type_name -> holdfast.v1.Passkey
 	6,  // 5: holdfast.v1.Credential.totp:type_name -> holdfast.v1.Totp
 	7,  // 6: holdfast.v1.Credential.recovery_codes:type_name -> holdfast.v1.RecoveryCodes
 	1,  // 7: holdfast.v1.Totp.algorithm:type_name -> holdfast.v1.TotpAlgorithm
-	28, // 8: holdfast.v1.Totp.period:type_name -> google.protobuf.Duration
+	31, // 8: holdfast.v1.Totp.period:type_name -> google.protobuf.Duration
 	8,  // 9: holdfast.v1.RecoveryCodes.codes:type_name -> holdfast.v1.RecoveryCode
-	27, // 10: holdfast.v1.RecoveryCode.use_time:type_name -> google.protobuf.Timestamp
+	30, // 10: holdfast.v1.RecoveryCode.use_time:type_name -> google.protobuf.Timestamp
 	10, // 11: holdfast.v1.LoginActivity.last_success:type_name -> holdfast.v1.LoginAttempt
 	10, // 12: holdfast.v1.LoginActivity.last_failure:type_name -> holdfast.v1.LoginAttempt
-	27, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
+	30, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
 	3,  // 14: holdfast.v1.AddCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	29, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	32, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 16: holdfast.v1.AddCredentialResponse.credential:type_name -> holdfast.v1.Credential
 	3,  // 17: holdfast.v1.ReplaceCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	29, // 18: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	32, // 18: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 19: holdfast.v1.ReplaceCredentialResponse.credential:type_name -> holdfast.v1.Credential
-	29, // 20: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
-	30, // 21: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
+	32, // 20: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	33, // 21: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
 	3,  // 22: holdfast.v1.ListCredentialsResponse.credentials:type_name -> holdfast.v1.Credential
 	9,  // 23: holdfast.v1.ListCredentialsResponse.activity:type_name -> holdfast.v1.LoginActivity
-	31, // 24: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
+	34, // 24: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
 	0,  // 25: holdfast.v1.GetLoginRecordRequest.credential_kinds:type_name -> holdfast.v1.CredentialKind
-	30, // 26: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
-	29, // 27: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
-	32, // 28: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
-	33, // 29: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
-	34, // 30: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
-	35, // 31: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
+	33, // 26: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
+	32, // 27: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
+	35, // 28: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
+	36, // 29: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
+	37, // 30: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
+	38, // 31: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
 	3,  // 32: holdfast.v1.GetLoginRecordResponse.credentials:type_name -> holdfast.v1.Credential
 	9,  // 33: holdfast.v1.GetLoginRecordResponse.activity:type_name -> holdfast.v1.LoginActivity
-	36, // 34: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
+	39, // 34: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
 	2,  // 35: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	27, // 36: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
+	30, // 36: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
 	22, // 37: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
 	23, // 38: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
 	25, // 39: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
 	24, // 40: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
 	9,  // 41: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	34, // 42: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
-	11, // 43: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
-	13, // 44: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
-	15, // 45: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
-	17, // 46: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
-	19, // 47: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
-	21, // 48: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
-	12, // 49: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
-	14, // 50: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
-	16, // 51: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
-	18, // 52: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
-	20, // 53: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
-	26, // 54: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
-	49, // [49:55] is the sub-list for method output_type
-	43, // [43:49] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	37, // 42: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
+	2,  // 43: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	30, // 44: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
+	22, // 45: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	23, // 46: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	25, // 47: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	24, // 48: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	28, // 49: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
+	31, // 50: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
+	30, // 51: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
+	9,  // 52: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	37, // 53: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
+	30, // 54: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
+	11, // 55: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
+	13, // 56: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
+	15, // 57: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
+	17, // 58: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
+	19, // 59: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
+	21, // 60: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
+	27, // 61: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
+	12, // 62: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
+	14, // 63: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
+	16, // 64: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
+	18, // 65: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
+	20, // 66: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
+	26, // 67: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
+	29, // 68: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
+	62, // [62:69] is the sub-list for method output_type
+	55, // [55:62] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_credential_service_proto_init() }
@@ -2522,13 +2948,22 @@ func file_holdfast_v1_credential_service_proto_init() {
 		(*RecordLoginRequest_Password)(nil),
 	}
 	file_holdfast_v1_credential_service_proto_msgTypes[19].OneofWrappers = []any{}
+	file_holdfast_v1_credential_service_proto_msgTypes[24].OneofWrappers = []any{
+		(*CompleteLoginRequest_Passkey)(nil),
+		(*CompleteLoginRequest_RecoveryCode)(nil),
+		(*CompleteLoginRequest_Totp)(nil),
+	}
+	file_holdfast_v1_credential_service_proto_msgTypes[25].OneofWrappers = []any{
+		(*LoginSession_Data)(nil),
+		(*LoginSession_Json)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_credential_service_proto_rawDesc), len(file_holdfast_v1_credential_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   24,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

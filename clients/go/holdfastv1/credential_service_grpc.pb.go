@@ -27,6 +27,7 @@ const (
 	CredentialService_ListCredentials_FullMethodName   = "/holdfast.v1.CredentialService/ListCredentials"
 	CredentialService_GetLoginRecord_FullMethodName    = "/holdfast.v1.CredentialService/GetLoginRecord"
 	CredentialService_RecordLogin_FullMethodName       = "/holdfast.v1.CredentialService/RecordLogin"
+	CredentialService_CompleteLogin_FullMethodName     = "/holdfast.v1.CredentialService/CompleteLogin"
 )
 
 // CredentialServiceClient is the client API for CredentialService service.
@@ -72,6 +73,12 @@ type CredentialServiceClient interface {
 	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge), CREDENTIAL_NOT_FOUND, CREDENTIAL_USED,
 	// ETAG_MISMATCH, UPGRADE_UNFINISHED.
 	RecordLogin(ctx context.Context, in *RecordLoginRequest, opts ...grpc.CallOption) (*RecordLoginResponse, error)
+	// Records a login like RecordLogin, and stores its session like PutItem, as one change. A failed
+	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
+	// nothing is counted, used up or stored. The caller must be allowed to write the session's
+	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
+	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING. Nodes before release 0.5.0 answer UNIMPLEMENTED.
+	CompleteLogin(ctx context.Context, in *CompleteLoginRequest, opts ...grpc.CallOption) (*CompleteLoginResponse, error)
 }
 
 type credentialServiceClient struct {
@@ -142,6 +149,16 @@ func (c *credentialServiceClient) RecordLogin(ctx context.Context, in *RecordLog
 	return out, nil
 }
 
+func (c *credentialServiceClient) CompleteLogin(ctx context.Context, in *CompleteLoginRequest, opts ...grpc.CallOption) (*CompleteLoginResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CompleteLoginResponse)
+	err := c.cc.Invoke(ctx, CredentialService_CompleteLogin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // CredentialServiceServer is the server API for CredentialService service.
 // All implementations must embed UnimplementedCredentialServiceServer
 // for forward compatibility.
@@ -185,6 +202,12 @@ type CredentialServiceServer interface {
 	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge), CREDENTIAL_NOT_FOUND, CREDENTIAL_USED,
 	// ETAG_MISMATCH, UPGRADE_UNFINISHED.
 	RecordLogin(context.Context, *RecordLoginRequest) (*RecordLoginResponse, error)
+	// Records a login like RecordLogin, and stores its session like PutItem, as one change. A failed
+	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
+	// nothing is counted, used up or stored. The caller must be allowed to write the session's
+	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
+	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING. Nodes before release 0.5.0 answer UNIMPLEMENTED.
+	CompleteLogin(context.Context, *CompleteLoginRequest) (*CompleteLoginResponse, error)
 	mustEmbedUnimplementedCredentialServiceServer()
 }
 
@@ -212,6 +235,9 @@ func (UnimplementedCredentialServiceServer) GetLoginRecord(context.Context, *Get
 }
 func (UnimplementedCredentialServiceServer) RecordLogin(context.Context, *RecordLoginRequest) (*RecordLoginResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordLogin not implemented")
+}
+func (UnimplementedCredentialServiceServer) CompleteLogin(context.Context, *CompleteLoginRequest) (*CompleteLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CompleteLogin not implemented")
 }
 func (UnimplementedCredentialServiceServer) mustEmbedUnimplementedCredentialServiceServer() {}
 func (UnimplementedCredentialServiceServer) testEmbeddedByValue()                           {}
@@ -342,6 +368,24 @@ func _CredentialService_RecordLogin_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CredentialService_CompleteLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CompleteLoginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CredentialServiceServer).CompleteLogin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CredentialService_CompleteLogin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CredentialServiceServer).CompleteLogin(ctx, req.(*CompleteLoginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // CredentialService_ServiceDesc is the grpc.ServiceDesc for CredentialService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -372,6 +416,10 @@ var CredentialService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RecordLogin",
 			Handler:    _CredentialService_RecordLogin_Handler,
+		},
+		{
+			MethodName: "CompleteLogin",
+			Handler:    _CredentialService_CompleteLogin_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
