@@ -37,7 +37,7 @@ const TIMEOUT: &str = "connect-timeout-ms";
 const VERSION: &str = "connect-protocol-version";
 /// How long a request may take to arrive, if its caller allows more.
 const ARRIVAL: Duration = Duration::from_secs(60);
-/// How long a request that is refused unread may take to arrive.
+/// How long a request that is refused unread may pause.
 const IGNORED: Duration = Duration::from_secs(5);
 /// The flag and the length before each message of gRPC, bytes.
 pub(super) const PREFIX: usize = 5;
@@ -153,10 +153,11 @@ where
 }
 
 /// Reads the rest of a refused request. Many HTTP/1.1 clients read no answer before they have sent
-/// everything.
+/// everything, so a slow one gets as long as an accepted request.
 async fn ignore(mut body: Body, version: Version) {
     if version < Version::HTTP_2 {
-        drop(timeout(IGNORED, read(&mut body, 0)).await);
+        let rest = async { while let Ok(Some(Ok(_))) = timeout(IGNORED, body.frame()).await {} };
+        drop(timeout(ARRIVAL, rest).await);
     }
 }
 
@@ -448,6 +449,24 @@ fn copy_metadata(from: &HeaderMap, prefix: &str, to: &mut HeaderMap) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_upload_is_read_while_it_moves() {
+        use futures::StreamExt;
+        for (pause_s, frames, read_for_s) in [(1, 20, 20), (6, 20, 5), (1, 1_000, 60)] {
+            let frames = futures::stream::iter(0..frames).then(move |_| async move {
+                tokio::time::sleep(Duration::from_secs(pause_s)).await;
+                Ok::<_, Status>(http_body::Frame::data(Bytes::from_static(b" ")))
+            });
+            let began = Instant::now();
+            ignore(
+                Body::new(http_body_util::StreamBody::new(frames)),
+                Version::HTTP_11,
+            )
+            .await;
+            assert_eq!(began.elapsed().as_secs(), read_for_s);
+        }
+    }
 
     #[test]
     fn time_limits_are_passed_on_in_grpcs_form() {
