@@ -50,6 +50,8 @@ const MESSAGE_BYTES: usize = 256 << 10;
 const WAITING_BYTES: usize = 512;
 
 type Answer = Result<Response<Bytes>, Status>;
+/// The handler of a method in its service.
+type Handle<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
 
 /// A method, and how its encoded requests are answered.
 struct Handler {
@@ -198,15 +200,18 @@ impl Batch {
             let leader = self.service.shard.leader_client_address().unwrap_or_default();
             while let Some(mut answer) = next.take() {
                 answer.leader.clone_from(&leader);
-                let answer = within(&self.backlog, &mut memory, answer);
                 bytes += answer.encoded_len();
-                answers.push(answer);
+                answers.push(within(&self.backlog, &mut memory, answer));
                 if bytes < MESSAGE_BYTES {
                     next = running.next().now_or_never().flatten();
                 }
             }
             if sender.send((v1::BatchResponse { answers }, memory)).is_err() {
                 return;
+            }
+            if bytes >= MESSAGE_BYTES {
+                // Reads from memory never wait, so large ones would keep other callers waiting.
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -256,7 +261,7 @@ impl Batch {
     async fn carry<M: Rpc + prost::Name + Default, R: Message>(
         &self,
         carried: Carried,
-        handle: fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>,
+        handle: Handle<M, R>,
     ) -> Answer {
         let invalid = |status| Problem::from_transport(&status).to_status();
         let mut message: M = decode_request(carried.request).map_err(invalid)?;
