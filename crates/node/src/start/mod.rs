@@ -322,7 +322,9 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
         is_log_archived: config.backup.is_some(),
         log_cache_bytes: free_bytes / 16,
-        hot_rows_bytes: free_bytes / 8,
+        // A row from there costs far less than one from the engine's cache. Small budgets have no
+        // room for more than an eighth.
+        hot_rows_bytes: (free_bytes + budget_bytes.saturating_sub(256 << 20)) / 8,
         ..usual
     }
 }
