@@ -134,6 +134,32 @@ async fn a_minority_neither_reads_nor_writes() {
     assert!(cluster.group(leader).staleness().unwrap() > Duration::from_secs(2));
 }
 
+/// The followers are a quorum, so they apply entries that the leader's disk has not taken yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_on_a_slow_leader_includes_what_a_follower_has_shown() {
+    let cluster = Cluster::found(defaults).await;
+    let (leader, _) = cluster.leader().await;
+    cluster.nodes[&leader]
+        .disk
+        .configure(|faults| faults.sync_delay = Duration::from_millis(30));
+    let write = async || {
+        for _ in 0..20 {
+            cluster.write("k", "v").await;
+        }
+    };
+    let read = async {
+        loop {
+            let shown = cluster.group(leader % 3 + 1).applied_index();
+            let point = cluster.group(leader).read_barrier(soon()).await.unwrap();
+            assert!(point.index >= shown, "{point:?} is before {shown}");
+        }
+    };
+    tokio::select! {
+        _ = async { tokio::join!(write(), write()) } => {}
+        () = read => {}
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_added_and_removed() {
     let mut cluster = Cluster::found(short_log).await;

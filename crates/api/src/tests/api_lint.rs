@@ -193,9 +193,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 (_, "BatchGetPurposeKeys" | "AcknowledgeChanges") => {}
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
-                ("CredentialService", "RecordLogin" | "CompleteLogin") => {
-                    assert!(has("request_id", Type::String), "{what}")
-                }
+                (_, "RecordLogin" | "CompleteLogin") => assert!(has("request_id", Type::String), "{what}"),
                 (
                     "AccountService" | "CredentialService" | "IdentifierService" | "ItemService"
                     | "LifecycleService" | "PrivacyService",

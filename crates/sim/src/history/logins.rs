@@ -40,6 +40,14 @@ pub enum LoginFact {
         /// The passkey's counter, or the time step. Always 1 for a recovery code.
         mark: u64,
     },
+    /// A login with a session has ended for certain. Then a linearizable read has looked for that
+    /// session, which nothing deletes.
+    Completed {
+        /// False: it was reported as a failure, or the call was refused.
+        succeeded: bool,
+        /// Whether the read has found the session.
+        has_session: bool,
+    },
     /// A verification code was created.
     CodeCreated {
         /// The code.

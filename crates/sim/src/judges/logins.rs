@@ -5,6 +5,7 @@
 //! - A recovery code, a time step, a passkey's counter and a verification code are accepted at most
 //!   once. After a step or a counter, no lower one is accepted.
 //! - Redeeming a code ends the older codes with its purpose. A new password ends all older codes.
+//! - A session exists exactly if its login has succeeded. A restricted account gets none.
 //! - Only an operator shortens a restriction. The survivor of a merge has those of both accounts.
 //!
 //! *Algorithm.* One call is before another if it returned before the other began. Calls that
@@ -35,6 +36,17 @@ pub fn judge(events: &[LoginEvent]) -> Verdict {
             LoginFact::CodeRedeemed { code, purpose, .. } => {
                 used_before(event, 1, uses.entry(code).or_default())
                     .or_else(|| ended_before(event, code, purpose, of(&event.account)))
+            }
+            &LoginFact::Completed {
+                succeeded,
+                has_session,
+            } if succeeded != has_session => {
+                Some(("a session must exist exactly if its login has succeeded", event))
+            }
+            LoginFact::Completed { has_session, .. } => {
+                shortened(event, &RestrictionEnds::new(), of(&event.account))
+                    .filter(|_| *has_session)
+                    .map(|(_, restricted)| ("a restricted account got a session", restricted))
             }
             LoginFact::Seen(seen) => shortened(event, seen, of(&event.account)),
             LoginFact::Merged { other, restrictions } => shortened(event, restrictions, of(&event.account))
@@ -157,6 +169,21 @@ mod tests {
             with("a", (4, 6), LoginFact::PasswordChanged),
             "perhaps after its use"
         );
+    }
+
+    #[test]
+    fn a_session_needs_a_success_and_an_account_without_restrictions() {
+        let login = |account, succeeded, has_session| {
+            let ban = LoginFact::Restricted([("fraud".to_owned(), 9)].into());
+            let fact = LoginFact::Completed {
+                succeeded,
+                has_session,
+            };
+            passes(&[event("banned", (0, 1), ban), event(account, (2, 3), fact)])
+        };
+        assert!(login("a", true, true) && login("a", false, false) && login("banned", false, false));
+        assert!(!login("a", true, false) && !login("a", false, true));
+        assert!(!login("banned", true, true));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 
 mod codes;
 mod credentials;
+mod sessions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::codes::Code;
+pub(super) use self::sessions::declare;
 use super::dice::Dice;
 use super::repeats::Late;
 use super::request::{REALM, name, request_id};
@@ -198,7 +200,7 @@ impl Person {
                 request_id: self.request_id(),
                 ..v1::RecordLoginRequest::default()
             };
-            self.client.record_login(request, &self.options).await.ok()?;
+            Box::pin(self.record(side, request)).await?;
         }
         self.read(side).await
     }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::convert::duration;
 use super::request::REALM;
-use super::{items, roles};
+use super::{items, logins, roles};
 use crate::cluster::Cluster;
 use crate::config::{Configuration, RealmRules};
 use crate::trace;
@@ -59,6 +59,9 @@ async fn set_all(
     set(client, &configuration.realm).await?;
     if configuration.workload.items {
         Box::pin(items::declare(client, configuration.seed)).await?;
+    }
+    if configuration.workload.logins {
+        Box::pin(logins::declare(client)).await?;
     }
     if !roles.is_empty() {
         let options = CallOptions::deadline(Duration::from_secs(10));

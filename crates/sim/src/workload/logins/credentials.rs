@@ -143,7 +143,7 @@ impl Person {
             ..v1::RecordLoginRequest::default()
         };
         let invoked = trace::now();
-        self.client.record_login(request, &self.options).await.ok()?;
+        Box::pin(self.record(side, request)).await?;
         self.note(invoked, side, LoginFact::Used { secret, mark });
         Some(())
     }

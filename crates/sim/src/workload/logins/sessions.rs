@@ -1,0 +1,123 @@
+//! Logins that store a session. Sessions have unique keys and move with a merge, so a lookup finds
+//! each one whatever has happened to its account.
+
+use std::time::Duration;
+
+use holdfast_client::v1::complete_login_request::Used as Factor;
+use holdfast_client::v1::record_login_request::Used;
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+
+use super::{Person, Side};
+use crate::history::LoginFact;
+use crate::trace;
+use crate::workload::request::REALM;
+
+const SESSIONS: &str = "sessions";
+
+/// Adds the collection of sessions to those of the realm.
+pub(in crate::workload) async fn declare(client: &Client) -> Result<(), ClientError> {
+    let options = CallOptions::deadline(Duration::from_secs(10));
+    let request = v1::GetRealmRequest {
+        name: REALM.into(),
+        consistency: None,
+    };
+    let mut realm = client
+        .get_realm(request, &options)
+        .await?
+        .realm
+        .unwrap_or_default();
+    let sessions = v1::Collection {
+        unique_keys: Some(true),
+        on_merge: v1::OnMerge::Move.into(),
+        ..Default::default()
+    };
+    let collections = &mut realm.config.get_or_insert_default().collections;
+    if collections.insert(SESSIONS.into(), sessions).is_some() {
+        return Ok(());
+    }
+    let request = v1::UpdateRealmRequest {
+        etag: realm.etag.clone(),
+        realm: Some(realm),
+        update_mask: Some(prost_types::FieldMask {
+            paths: vec!["config.collections".into()],
+        }),
+        ..Default::default()
+    };
+    client.update_realm(request, &options).await.map(drop)
+}
+
+impl Person {
+    /// Records a login, in half of the cases with a session. `None`: the call has failed.
+    pub(super) async fn record(&mut self, side: Side, login: v1::RecordLoginRequest) -> Option<()> {
+        if self.dice.percent(50) {
+            return self
+                .client
+                .record_login(login, &self.options)
+                .await
+                .ok()
+                .map(drop);
+        }
+        let (key, is_success) = (
+            login.request_id.clone(),
+            login.result() == v1::LoginResult::Success,
+        );
+        let is_password =
+            |one: &&v1::Credential| matches!(one.value, Some(v1::credential::Value::PasswordHash(_)));
+        let password = self.read[side]
+            .iter()
+            .find(is_password)
+            .map(|password| v1::PasswordUse {
+                credential_id: password.credential_id.clone(),
+                etag: password.etag.clone(),
+            });
+        let request = v1::CompleteLoginRequest {
+            name: login.name,
+            result: login.result,
+            method: login.method,
+            time: None,
+            used: login.used.and_then(|used| match used {
+                Used::Passkey(used) => Some(Factor::Passkey(used)),
+                Used::RecoveryCode(used) => Some(Factor::RecoveryCode(used)),
+                Used::Totp(used) => Some(Factor::Totp(used)),
+                Used::Password(_) => None,
+            }),
+            password,
+            session: Some(v1::LoginSession {
+                collection: SESSIONS.into(),
+                key: key.clone(),
+                value: Some(v1::login_session::Value::Json("1".into())),
+                ..Default::default()
+            }),
+            request_id: login.request_id,
+        };
+        let invoked = trace::now();
+        let answer = self.client.complete_login(request, &self.options).await;
+        if answer.as_ref().err().is_none_or(ClientError::had_no_effect)
+            && let Some(has_session) = self.has_session(key).await
+        {
+            let succeeded = is_success && answer.is_ok();
+            self.note(
+                invoked,
+                side,
+                LoginFact::Completed {
+                    succeeded,
+                    has_session,
+                },
+            );
+        }
+        answer.ok().map(drop)
+    }
+
+    async fn has_session(&self, key: String) -> Option<bool> {
+        let request = v1::LookupItemRequest {
+            parent: REALM.into(),
+            collection: SESSIONS.into(),
+            key,
+            consistency: None,
+        };
+        match self.client.lookup_item(request, &self.options).await {
+            Ok(_) => Some(true),
+            Err(error) => (error.reason == "ITEM_NOT_FOUND").then_some(false),
+        }
+    }
+}
