@@ -57,6 +57,8 @@ pub(crate) enum Step {
     FillItems { row: Option<String>, items: Items },
     /// Records a first login of all accounts, or of this share. Whole logins then use only these.
     FirstLogins { row: Option<String>, share: Option<f64> },
+    /// Lets sessions and request records expire after this time. It follows `first-logins`.
+    ShortLives { seconds: u64 },
     /// Measures bulk work of Holdfast and a load, each alone and beside the other.
     Bulk(Box<Bulk>),
     /// Enlarges the cache of another store by the memory that Holdfast has taken more in this row.
@@ -163,6 +165,9 @@ pub(crate) enum Beside {
     Consume { consumers: Consumers },
     /// Measures the disk of the nodes again and again, and reports the most.
     Size {},
+    /// The job that deletes what has expired, for a store that needs one. It counts as a part of
+    /// the load.
+    Expiry {},
 }
 
 impl Step {
@@ -294,7 +299,7 @@ impl Step {
             ) || step
                 .besides()
                 .iter()
-                .any(|beside| !matches!(beside, Beside::Load(_) | Beside::Size {}))
+                .any(|beside| !matches!(beside, Beside::Load(_) | Beside::Size {} | Beside::Expiry {}))
                 || step.loads().iter().any(|load| load.has_limit());
             (is_holdfast || !needs_holdfast) && step.loads().iter().all(|load| !load.except.contains(&store))
         })
@@ -347,6 +352,7 @@ impl<'a> Turn<'a> {
             Step::Move { changes_per_second } => self.move_shop(*changes_per_second)?,
             Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
             Step::FirstLogins { row, share } => self.first_logins(row.as_deref(), share.unwrap_or(1.0))?,
+            Step::ShortLives { seconds } => self.shorten_lives(Duration::from_secs(*seconds))?,
             Step::Bulk(bulk) => self.bulk(bulk)?,
             Step::Archive {} => self.archive()?,
             Step::Overwrite { accounts } => self.overwrite(*accounts)?,
@@ -413,6 +419,17 @@ impl<'a> Turn<'a> {
             .context("`wait` belongs in the `during` of a load")?;
         sleep(self.part.length().mul_f64(until).saturating_sub(began.elapsed()));
         Ok(())
+    }
+
+    fn shorten_lives(&self, lifetime: Duration) -> Result<()> {
+        ensure!(
+            self.cluster.logged_in > 0,
+            "`short-lives` needs the step `first-logins`"
+        );
+        self.cluster
+            .site
+            .system
+            .shorten_lives(&self.cluster.site, lifetime)
     }
 
     fn uncache(&self) -> Result<()> {
@@ -484,6 +501,14 @@ impl<'a> Turn<'a> {
         let task: Task<u64> = match beside {
             None => return work(self),
             Some(Beside::Size {}) => self.watch_disk()?,
+            Some(Beside::Expiry {}) => Task::start(move |signals| {
+                signals.begin();
+                while !signals.must_stop() {
+                    site.system.expire(&site)?;
+                    sleep(Duration::from_secs(1));
+                }
+                Ok(0)
+            }),
             Some(Beside::Load(load)) => self.endless_load(load)?,
             Some(Beside::Holdfast { command }) => command::again_and_again(site, command.clone()),
             Some(&Beside::Consume { consumers }) => {

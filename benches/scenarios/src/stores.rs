@@ -14,6 +14,7 @@ mod postgres;
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_local::LocalNode;
@@ -79,6 +80,17 @@ pub(crate) trait System: Debug + Sync {
     /// Prepares a cluster for items, unless it is prepared.
     fn declare_items(&self, _site: &Site) -> Result<()> {
         bail!("its driver has no items")
+    }
+
+    /// Makes new sessions and all request records expire after this time. It follows the first
+    /// logins.
+    fn shorten_lives(&self, _site: &Site, _lifetime: Duration) -> Result<()> {
+        bail!("its driver has no sessions")
+    }
+
+    /// Deletes what has expired, if the store does not do that by itself.
+    fn expire(&self, _site: &Site) -> Result<()> {
+        Ok(())
     }
 
     /// Writes what is only in memory and in the log to the data files, if the store would otherwise

@@ -246,7 +246,7 @@ impl Turn<'_> {
             figures.push((Figure::Elections, last.saturating_sub(first) as f64));
         }
         // The counters of a process end with it, and they include the work beside the load.
-        if nodes == self.cluster.meter()?.pids && load.beside.is_none() {
+        if nodes == self.cluster.meter()?.pids && matches!(load.beside, None | Some(Beside::Expiry {})) {
             figures.extend(per_operation(used, measurement.throughput * measurement.seconds));
         }
         self.add_profile(&row, recording)?;

@@ -138,6 +138,10 @@ impl System for Holdfast {
     fn declare_items(&self, site: &Site) -> Result<()> {
         items::declare_collection(site)
     }
+
+    fn shorten_lives(&self, site: &Site, lifetime: Duration) -> Result<()> {
+        items::shorten_lives(site, lifetime)
+    }
 }
 
 /// One SDK client. This must be called in a runtime.

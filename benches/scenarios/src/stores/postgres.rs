@@ -10,6 +10,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_local::{Endpoint, LocalNode, wait_until};
@@ -128,6 +129,16 @@ impl System for Schema {
     fn declare_items(&self, site: &Site) -> Result<()> {
         ensure!(*self == Schema::Equivalent, "this schema has no items");
         sql(site, PRIMARY, include_str!("../../settings/schema_items.sql")).map(drop)
+    }
+
+    fn shorten_lives(&self, site: &Site, lifetime: Duration) -> Result<()> {
+        let lifetime = format!("{} seconds", lifetime.as_secs());
+        let statements = include_str!("../../settings/expiry.sql").replace("LIFETIME", &lifetime);
+        sql(site, PRIMARY, &statements).map(drop)
+    }
+
+    fn expire(&self, site: &Site) -> Result<()> {
+        sql(site, PRIMARY, "CALL expire()").map(drop)
     }
 
     fn create_schema(&self, site: &Site) -> Result<()> {

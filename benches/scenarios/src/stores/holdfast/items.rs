@@ -180,6 +180,18 @@ pub(super) fn declare_collection(site: &Site) -> Result<()> {
     set_rule(site, "config.collections", config)
 }
 
+pub(super) fn shorten_lives(site: &Site, lifetime: Duration) -> Result<()> {
+    let mut config = block_on(async { realm(&client(site)?).await })?
+        .config
+        .unwrap_or_default();
+    config.request_window = Some(lifetime.try_into()?);
+    for collection in config.collections.values_mut() {
+        collection.default_ttl = config.request_window;
+    }
+    set_rule(site, "config.collections", config.clone())?;
+    set_rule(site, "config.request_window", config)
+}
+
 pub(super) fn limit_caller(site: &Site, requests_per_second_max: u32) -> Result<()> {
     let share = v1::Share {
         requests_per_second_max,

@@ -90,7 +90,7 @@ impl Connection {
         }))
     }
 
-    pub(super) async fn put_items(
+    async fn put_items(
         &self,
         account: &str,
         is_keyed: bool,

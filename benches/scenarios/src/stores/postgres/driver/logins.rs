@@ -1,4 +1,4 @@
-//! Whole logins in the equivalent schema: three statements, of which two commit.
+//! Whole logins in the equivalent schema: two statements, of which one commits.
 //!
 //! Gathered reads are pipelined on the shared connections. Gathered writes are pipelined on all
 //! connections of the pool, because a connection waits for each commit before it goes on.
@@ -10,13 +10,20 @@ use tokio_postgres::{Error, Row};
 use uuid::Uuid;
 
 use super::{Connection, PostgresSession, Schema, failure};
+use crate::items::COLLECTION;
 
-/// Returns no row if the account is gone, or if its password has changed since it was read.
+/// Records the login and stores its session. Returns no row if the account is gone, or if its
+/// password has changed since it was read.
 const RECORD: &str = "WITH password AS (UPDATE passwords SET used = now() WHERE account_id = $1 AND version = $2 RETURNING 1), \
     login AS (UPDATE logins SET method = 'password', succeeded = now(), failures = 0 \
-    WHERE account_id = $1 AND ($2 IS NULL OR EXISTS (SELECT FROM password)) RETURNING 1) \
-    INSERT INTO requests (request_id, account_id, version) SELECT $3::uuid, id, version FROM accounts, login \
-    WHERE id = $1 RETURNING version";
+    WHERE account_id = $1 AND ($2 IS NULL OR EXISTS (SELECT FROM password)) RETURNING 1), \
+    item AS (INSERT INTO items (account_id, collection, key, value) SELECT $1, $4, $5, $6 FROM login \
+    ON CONFLICT (account_id, collection, key) DO UPDATE \
+    SET value = excluded.value, etag = excluded.etag, updated = excluded.updated, expires = excluded.expires \
+    RETURNING etag, xmax = 0 AS is_new), \
+    tally AS (INSERT INTO collections SELECT $1, $4, 1 FROM item WHERE is_new \
+    ON CONFLICT (account_id, collection) DO UPDATE SET items = collections.items + 1) \
+    INSERT INTO requests (request_id, account_id, version) SELECT $3::uuid, $1, etag FROM item RETURNING version";
 
 const FIRST: &str = "WITH login AS (INSERT INTO logins (account_id, method, succeeded) \
     SELECT unnest($1::text[]), 'password', now() ON CONFLICT DO NOTHING) \
@@ -27,13 +34,22 @@ const PASSWORD_VERSION: usize = 3;
 const LAST_METHOD: usize = 5;
 
 impl Connection {
-    async fn record_login(&self, id: &str, password_version: Option<i32>) -> Result<(), Error> {
+    async fn record_login(
+        &self,
+        id: &str,
+        password_version: Option<i32>,
+        login: &Login,
+    ) -> Result<(), Error> {
         let statement = self
             .record_login
             .get_or_try_init(|| self.client.prepare(RECORD))
             .await?;
+        let (key, value) = (&login.session_key, &login.session_value);
         self.client
-            .query_one(statement, &[&id, &password_version, &Uuid::now_v7()])
+            .query_one(
+                statement,
+                &[&id, &password_version, &Uuid::now_v7(), &COLLECTION, key, value],
+            )
             .await
             .map(drop)
     }
@@ -72,13 +88,10 @@ impl PostgresSession {
             borrowed.get()?
         };
         let id: String = record.get(0);
-        let recorded = connection.record_login(&id, record.get(PASSWORD_VERSION)).await;
+        let recorded = connection
+            .record_login(&id, record.get(PASSWORD_VERSION), &login)
+            .await;
         recorded.map_err(|error| failure(&error))?;
-        let session = vec![(login.session_key, login.session_value)];
-        connection
-            .put_items(&id, false, session)
-            .await
-            .map_err(|error| failure(&error))?;
         Ok(Some(id))
     }
 
