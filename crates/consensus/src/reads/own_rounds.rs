@@ -1,10 +1,11 @@
 //! The leader's quorum rounds for its own readers.
 //!
-//! Each hand-over to another task may wake a thread, which a lone reader waits for. So the barrier's
-//! task runs these rounds itself, and most of them do not ask Raft's task for the [`Standing`]. The
-//! last one still holds if this node has neither voted in a later term nor appended a membership.
-//! Only the commit index may be higher. Callers have seen an entry only if this node has applied it,
-//! or has told another member of its commit. Both are known here before any caller can see it.
+//! Each hand-over to another task may wake a thread, which a lone reader waits for. So the
+//! barrier's task runs these rounds itself, and most of them do not ask Raft's task for the
+//! [`Standing`]. The last one still holds if this node has neither voted in a later term nor
+//! appended a membership. Only the commit index may be higher. Callers have seen an entry only if
+//! this node has applied it, or has told another member of its commit. Both are known here before
+//! any caller can see it.
 //!
 //! That is no lease: a quorum confirms each round.
 

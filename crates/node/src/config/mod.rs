@@ -254,7 +254,8 @@ pub struct LimitsSection {
     /// block cache, and a quarter limits the bytes of requests in progress. Arriving requests and
     /// unread answers may take another quarter on the client port, and less on the others. Beyond
     /// that, stalled calls end with RESOURCE_EXHAUSTED. Of what exceeds 128 MiB, a sixteenth is for
-    /// the newest log entries, and an eighth for recently read accounts.
+    /// the newest log entries, and an eighth for recently read accounts. These also get an eighth
+    /// of what exceeds 256 MiB.
     /// Default: a quarter of the memory of the machine or container, and at least 512.
     pub memory_budget_mib: u64,
     /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are

@@ -2,8 +2,8 @@
 //!
 //! Each call goes to the handler that would get it alone, with the batch's caller. So no check can
 //! differ. The changes begin together, which lets them share a log entry. The linearizable reads
-//! first wait for one barrier, with one permit. Then a read whose rows are in memory runs to its end
-//! at once, which costs far less than a hundred calls that are all under way.
+//! first wait for one barrier, with one permit. Then a read whose rows are in memory runs to its
+//! end at once, which costs far less than a hundred calls that are all under way.
 //!
 //! One task drives all calls to their end, however slowly the caller reads. A suspended call could
 //! hold a permit that others wait for. Instead, answers need memory until they are read.
