@@ -69,8 +69,8 @@ pub const PLANTED: &[Planted] = &[
         what: "a read on the leader does not wait for entries whose commit only followers have applied",
         caught_by: "linearizability, order by tokens",
         needs: "a leader that applies later than a follower, as with slow syncs; reads through both",
-        scenario: None,
-        within: 400,
+        scenario: Some("leader-applies-last"),
+        within: 20,
     },
     Planted {
         name: "barrier-skipped",
