@@ -235,14 +235,15 @@ class LoginService(BaseHTTPRequestHandler):
         # a quick answer would reveal who has no account.
         new_hash = comparison.hash_password(password)
         # The login comes first, because a new hash resets the failures and ends the codes.
-        secret = admit(record, "password", used)
+        secret, current = admit(record, "password", used), stored
         with suppress(CallError):  # The next login tries again.
             new = {"passwordHash": {"hash": new_hash}}
             old = password_in(record)
             replacement = comparison.use(old, name=record["name"], credential=new)
             change("CredentialService/ReplaceCredential", **replacement)
-            # The new hash has ended the token.
-            secret = renew(record["name"], token_at(secret, stored), new_hash)
+            current = new_hash
+        if current != stored:  # The new hash has ended the token.
+            secret = renew(record["name"], token_at(secret, stored), current)
         return session(record["name"], secret)
 
     def post_refresh(self, refresh_token: str) -> Json:
