@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::{
-    BarrierError, ConsensusConfig, FatalSink, Group, LogWriter, MemberRole, MembershipError, PeerAddresses,
-    ProposeError, Role, StartError,
+    BarrierError, ConsensusConfig, FatalSink, Group, LogWriter, MemberRole, MemberStatus, MembershipError,
+    PeerAddresses, ProposeError, Role, StartError,
 };
 use holdfast_storage::engine::{Engine, Stall};
 use holdfast_storage::faulty::FaultyDisk;
@@ -586,8 +586,13 @@ async fn a_change_that_would_cost_the_quorum_is_refused() {
     let mut cluster = Cluster::found(defaults).await;
     let (leader, term) = cluster.leader().await;
     let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    cluster.write("k", "v").await;
+    let index = cluster.write("k", "v").await;
     let group = cluster.group(leader).clone();
+    // The write needed only one follower. One that is behind would be refused for that reason.
+    let has_it = |member: &MemberStatus| member.id == leader || member.matched >= Some(index);
+    while !group.status().members.iter().all(has_it) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     let at_risk = |refused: Result<String, MembershipError>| match refused {
         Err(MembershipError::QuorumAtRisk { silent, why }) => (silent, why),
         other => panic!("{other:?}"),

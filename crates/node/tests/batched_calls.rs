@@ -33,11 +33,20 @@ pub(crate) async fn send(
     api: &Channel,
     calls: Vec<v1::BatchedCall>,
 ) -> Result<Vec<(v1::BatchedAnswer, Duration)>, Status> {
+    send_and_read_after(api, calls, async {}).await
+}
+
+async fn send_and_read_after(
+    api: &Channel,
+    calls: Vec<v1::BatchedCall>,
+    pause: impl Future<Output = ()>,
+) -> Result<Vec<(v1::BatchedAnswer, Duration)>, Status> {
     let (began, count, mut all) = (Instant::now(), calls.len() as u32, Vec::new());
     let mut stream = BatchServiceClient::new(api.clone())
         .batch(v1::BatchRequest { calls })
         .await?
         .into_inner();
+    pause.await;
     while let Some(response) = stream.message().await? {
         all.extend(
             response
@@ -202,7 +211,8 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
     };
     let mut calls = vec![call(&get); 99];
     calls.push(call(&lookup("ann@example.com")));
-    let outcomes: Vec<_> = send(&api.client, calls)
+    let pause = tokio::time::sleep(Duration::from_millis(500));
+    let outcomes: Vec<_> = send_and_read_after(&api.client, calls, pause)
         .await
         .unwrap()
         .iter()
