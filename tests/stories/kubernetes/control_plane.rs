@@ -41,13 +41,19 @@ const CHANGES: [(&str, &str); 9] = [
     ("restore.node=10", "nodes still run"),
 ];
 
+fn serve(helm: &Helm, program: &str, options: &str) -> Process {
+    let mut command = helm.command(program);
+    command.args(options.split_whitespace());
+    Process::start(&mut command, Path::new(&helm.file(&format!("{program}.log"))))
+}
+
+fn start_controller(helm: &Helm) -> Process {
+    let options = "--kubeconfig=kubeconfig --controllers=statefulset --leader-elect=false --secure-port=0";
+    serve(helm, "kube-controller-manager", options)
+}
+
 /// Starts [`SERVERS`] at the address of the kubeconfig.
 async fn start(helm: &Helm, authority: &Authority) -> [Process; 3] {
-    let serve = |program: &str, options: &str| {
-        let mut command = helm.command(program);
-        command.args(options.split_whitespace());
-        Process::start(&mut command, Path::new(&helm.file(&format!("{program}.log"))))
-    };
     let (address, cert, key) = (
         helm.address,
         authority.file("node.pem"),
@@ -60,21 +66,20 @@ async fn start(helm: &Helm, authority: &Authority) -> [Process; 3] {
         "--data-dir=etcd --listen-client-urls={clients} --advertise-client-urls={clients} \
          --listen-peer-urls={peers} --initial-advertise-peer-urls={peers} --initial-cluster=default={peers}"
     );
-    let etcd = serve("etcd", &options);
+    let etcd = serve(helm, "etcd", &options);
     let options = format!(
         "--etcd-servers={clients} --bind-address={address} --advertise-address={address} --secure-port=6443 \
          --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 --token-auth-file=tokens.csv \
          --authorization-mode=RBAC --tls-cert-file={cert} --tls-private-key-file={key} \
          --service-account-issuer=test --service-account-key-file={cert} --service-account-signing-key-file={key}"
     );
-    let api = serve("kube-apiserver", &options);
+    let api = serve(helm, "kube-apiserver", &options);
     eventually("the API server is ready", async || {
         tokio::time::sleep(Duration::from_millis(500)).await;
         helm.run("kubectl", &["get", "--raw=/readyz"]).code == Some(0)
     })
     .await;
-    let options = "--kubeconfig=kubeconfig --controllers=statefulset --leader-elect=false --secure-port=0";
-    [serve("kube-controller-manager", options), api, etcd]
+    [start_controller(helm), api, etcd]
 }
 
 /// Creates the foreign kinds, and a namespace that admits only pods of the restricted profile.
@@ -226,13 +231,16 @@ async fn no_rollback_founds_a_cluster() {
     };
     machines.helm.values = ONE_REGION;
     let authority = Authority::new(machines.helm.address, "1d");
-    let _servers = start(&machines.helm, &authority).await;
+    let [controller, _api, _etcd] = start(&machines.helm, &authority).await;
+    let mut controller = Some(controller);
     prepare(&machines.helm);
     machines.install(NO_BUCKET);
     machines.start_all(&VOTERS);
     let mut after = |steps: &[&str]| {
         for step in steps {
             match step.split_once(' ').unwrap() {
+                ("stop", "controller") => controller = None,
+                ("start", "controller") => controller = Some(start_controller(&machines.helm)),
                 ("failing", verb) => assert_eq!(machines.helm.release(verb, NO_BUCKET).code, Some(1)),
                 ("release", verb) => drop(succeeded(machines.helm.release(verb, NO_BUCKET))),
                 (program, args) => drop(
@@ -253,9 +261,11 @@ async fn no_rollback_founds_a_cluster() {
         "release upgrade --no-hooks",
         "helm rollback holdfast 1 --no-hooks",
     );
+    let claims = "pvc/data-holdfast-a-10 pvc/data-holdfast-b-20 pvc/data-holdfast-c-30";
+    let claimed = format!("kubectl wait --for=create --timeout=2m {claims}");
     let pruning = format!("{rollback} --history-max=2");
     for steps in [
-        &[install, "kubectl delete job holdfast-init", rollback][..],
+        &[install, &claimed, "kubectl delete job holdfast-init", rollback][..],
         &[upgrade, rollback],
         &[upgrade, &pruning],
     ] {
@@ -272,9 +282,10 @@ async fn no_rollback_founds_a_cluster() {
     // No hook can end here, so these upgrades fail in theirs. Helm then prunes revision 2.
     let failing = "failing upgrade --timeout=1s --history-max=2";
     let clear = "kubectl delete pvc,pods --all --force";
-    let unprotect = "kubectl patch pvc data-holdfast-a-10 data-holdfast-b-20 data-holdfast-c-30 \
-                     --patch={\"metadata\":{\"finalizers\":null}}";
-    let anew = [uninstall, unprotect, clear, install];
+    let unprotect = format!(r#"kubectl patch {claims} --patch={{"metadata":{{"finalizers":null}}}}"#);
+    // A controller that lags behind would make the claims of a deleted StatefulSet again.
+    let (stop, start) = ("stop controller", "start controller");
+    let anew = [stop, uninstall, &unprotect, clear, start, install, &claimed];
     let log = after(
         &[
             &anew[..],
