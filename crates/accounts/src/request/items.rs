@@ -41,14 +41,8 @@ impl Transaction {
 
     /// Whether it may store new data.
     pub fn adds_data(&self) -> bool {
-        let writes = |step: &ItemStep| {
-            matches!(
-                step.action,
-                ItemAction::Put { .. } | ItemAction::Update { .. } | ItemAction::Add { .. }
-            )
-        };
         self.changes_account()
-            || self.steps.iter().any(writes)
+            || self.steps.iter().any(ItemStep::writes)
             || self.parts.iter().any(|part| part.transaction.adds_data())
     }
 
@@ -71,6 +65,16 @@ pub struct ItemStep {
     pub condition: ItemCondition,
     /// What happens to it.
     pub action: ItemAction,
+}
+
+impl ItemStep {
+    /// Whether it may store an item.
+    pub fn writes(&self) -> bool {
+        matches!(
+            self.action,
+            ItemAction::Put { .. } | ItemAction::Update { .. } | ItemAction::Add { .. }
+        )
+    }
 }
 
 impl ItemStep {

@@ -6,7 +6,8 @@
 //!
 //! The width is unlimited on an idle node. `steering` lowers it when requests take longer than
 //! usual, or when compaction falls behind. Each kind of work has a [`Lane`] with a minimum width,
-//! so none starves. Steps compute on `threads` of their own.
+//! so none starves. Steps compute on `threads` of their own. An *urgent* step stands outside the
+//! budget: requests have caused it, so it gets the same rights.
 
 mod lane;
 mod steering;
@@ -41,6 +42,20 @@ const STEP_ACCOUNTS: (f64, [usize; 2]) = if cfg!(madsim) {
 /// The part of the cores that exports may have beside requests. Sending their rows takes more CPU
 /// time outside the steps, and delays requests before their latency is measured.
 const EXPORT_SHARE: f64 = 0.25;
+
+tokio::task_local! {
+    static IS_URGENT: bool;
+}
+
+/// Takes a step. If it is urgent, it waits for no turn, and computes as soon as a request.
+pub(crate) async fn urgent_if<T>(is_urgent: bool, step: impl Future<Output = T>) -> T {
+    IS_URGENT.scope(is_urgent, step).await
+}
+
+/// Whether this task is in an urgent step.
+pub(crate) fn is_urgent() -> bool {
+    IS_URGENT.try_with(|is_urgent| *is_urgent).unwrap_or(false)
+}
 
 /// How soon a computation is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +120,7 @@ impl Budget {
     /// The priority for the computations of a step that has its turn. On an idle node, it need not
     /// give way to other processes.
     pub(crate) fn priority(&self) -> Priority {
-        if self.width().is_finite() {
+        if self.width().is_finite() && !is_urgent() {
             Priority::Low
         } else {
             Priority::Normal

@@ -1,11 +1,14 @@
 //! Makes the changes of accounts whose time has come: purges, the ends of restrictions and of the
 //! time to undo a merge, and the steps of passes over items.
 
+mod pace;
+
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_accounts::{DueAction, Lifecycle, Operation, Request};
 use holdfast_keys::Keyring;
 use holdfast_machine::Mutation;
@@ -17,8 +20,10 @@ use holdfast_types::{Bucket, Millis};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
+use self::pace::Pace;
 use super::runner::{Duty, is_temporary};
 use super::{PROPOSAL_TIMEOUT, tidying};
+use crate::base::budget;
 use crate::base::failure::Failure;
 use crate::calls::call::Call;
 use crate::calls::{Calls, audit};
@@ -29,6 +34,9 @@ use crate::write::{self, Answer, proposal};
 const DUE_MAX: usize = if cfg!(madsim) { 4 } else { 10_000 };
 /// Number of due changes in one log entry.
 const TOGETHER: usize = 32;
+/// Number of due changes that a thread reads at a time. Handing each over would cost more than its
+/// rows in memory do.
+const READ_TOGETHER: usize = 4;
 /// The most items that the passes in one log entry remove, roughly. Other writes wait for it.
 const ITEMS_MAX: usize = 128;
 /// How long unfinished passes go on before the deadlines are read again.
@@ -39,19 +47,19 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do
 /// not delay the last ones. A pass over many items takes turns with the other changes.
 pub(crate) async fn make_due(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
-    while round(calls, duty).await? {}
+    let mut pace = Pace::new(calls.writer.items_written());
+    while round(calls, duty, &mut pace).await? {}
     Ok(())
 }
 
 /// Returns whether some passes are unfinished, or some changes were put off.
-async fn round(calls: &Calls, duty: &Duty) -> Result<bool, Failure> {
+async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
         let due = duty.read(move |input| {
             // A pass also finishes purges and merges, so it does not wait for a confirmed time.
-            let is_held =
-                |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
+            let is_held = |row: &DueRow| !is_pass(row) && row.key.deadline > input.sure_time;
             dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
                 .filter(|row| !row.as_ref().is_ok_and(is_held))
                 .take(DUE_MAX)
@@ -61,7 +69,7 @@ async fn round(calls: &Calls, duty: &Duty) -> Result<bool, Failure> {
         // A bucket whose changes keep failing must not hold up the round.
         let cut = due.get(DUE_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
-        match sweep(calls, duty, due).await {
+        match sweep(calls, duty, pace, due).await {
             Ok(has_more) => unfinished |= has_more,
             // If a failure ended the round, the last buckets might never be reached.
             Err(failure) => {
@@ -75,68 +83,100 @@ async fn round(calls: &Calls, duty: &Duty) -> Result<bool, Failure> {
     Ok(unfinished)
 }
 
+fn is_pass(row: &DueRow) -> bool {
+    row.action.value == DueAction::TidyItems
+}
+
 /// Returns whether some passes are unfinished.
-async fn sweep(calls: &Calls, duty: &Duty, mut due: Vec<DueRow>) -> Result<bool, Failure> {
+async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>) -> Result<bool, Failure> {
     let began = Instant::now();
+    // Only passes can be urgent, so they must not be mixed with the other changes.
+    due.sort_by_key(is_pass);
     while !due.is_empty() && began.elapsed() < TURN {
-        let mut unfinished = Vec::new();
-        for rows in due.chunks(TOGETHER) {
-            unfinished.extend(carry_out(calls, duty, rows).await?);
+        let (mut rest, mut unfinished) = (&due[..], Vec::new());
+        while let Some(first) = rest.first() {
+            let urgent = pace
+                .begin(calls.writer.items_written())
+                .filter(|_| is_pass(first));
+            let rows;
+            (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
+            let (more, items) = budget::urgent_if(urgent.is_some(), step(calls, duty, rows)).await?;
+            unfinished.extend(more);
+            pace.end(rows.len(), items);
         }
         due = unfinished;
     }
     Ok(!due.is_empty())
 }
 
-/// Returns the rows of the passes that have more steps.
-async fn carry_out(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<Vec<DueRow>, Failure> {
-    let shard = &calls.shard;
+/// The due changes of one log entry.
+#[derive(Default)]
+struct Entry {
+    rows: Vec<DueRow>,
+    requests: Vec<Request>,
+    /// How many items its passes remove.
+    items: usize,
+}
+
+/// Returns the rows of the passes that have more steps, and the number of items that were removed.
+async fn step(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<(Vec<DueRow>, usize), Failure> {
+    let entries = entries(calls, duty, rows).await?;
+    let items = entries.iter().map(|entry| entry.items).sum();
+    let at_once = if budget::is_urgent() { rows.len() } else { 1 };
+    let carried_out = stream::iter(entries).map(|entry| carry_out(calls, duty, entry));
+    Ok((carried_out.buffered(at_once).try_concat().await?, items))
+}
+
+/// Reads what the changes need. Removes the deadlines for which nothing is left to do.
+async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<Vec<Entry>, Failure> {
     let turn = duty.turn().await;
-    let read = rows.iter().cloned().map(|row| {
-        duty.read(move |input| due_request(&input.view, &input.shard.keys.ring, &row, input.sure_time))
+    let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
+        duty.read(move |input| {
+            let request = |row| due_request(&input.view, &input.shard.keys.ring, row, input.sure_time);
+            rows.iter().map(request).collect::<Result<Vec<_>, _>>()
+        })
     });
-    let (mut entries, mut entry, mut items) = (Vec::new(), Vec::new(), 0);
-    let mut orphans = Mutation::default();
-    for (request, row) in join_all(read).await.into_iter().zip(rows.iter().cloned()) {
-        let Some(request) = request? else {
+    let requests = join_all(read).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    drop(turn);
+    let (mut entries, mut orphans) = (Vec::<Entry>::new(), Mutation::default());
+    for (request, row) in requests.into_iter().flatten().zip(rows) {
+        let Some(request) = request else {
             orphans.writes.push(row.removal());
             continue;
         };
-        if items >= ITEMS_MAX {
-            entries.push(std::mem::take(&mut entry));
-            items = 0;
-        }
+        let has_room = |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < TOGETHER;
+        let mut entry = entries.pop_if(has_room).unwrap_or_default();
         if let Operation::Tidy(step) = &request.operation {
-            items += step.places.len();
+            entry.items += step.places.len();
         }
-        entry.push((row, request));
+        entry.rows.push(row.clone());
+        entry.requests.push(request);
+        entries.push(entry);
     }
-    drop(turn);
     if !orphans.writes.is_empty() {
-        calls.writer.mutate(orphans, proposal::leading(shard)?).await?;
+        let term = proposal::leading(&calls.shard)?;
+        calls.writer.mutate(orphans, term).await?;
     }
-    let mut unfinished = Vec::new();
-    for entry in entries
-        .into_iter()
-        .chain([entry])
-        .filter(|entry| !entry.is_empty())
-    {
-        let (rows, requests): (Vec<DueRow>, Vec<Request>) = entry.into_iter().unzip();
-        let has_more =
-            |request: &Request| matches!(&request.operation, Operation::Tidy(step) if step.through.is_some());
-        let has_more: Vec<bool> = requests.iter().map(has_more).collect();
-        let _turn = duty.turn().await;
-        let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
-        let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
-        let mut put_off = Ok(());
-        for ((row, has_more), answer) in rows.into_iter().zip(has_more).zip(answers) {
-            let goes_on = has_more && answer.is_ok();
-            put_off = put_off.and(note(calls, duty, &call, &row, answer));
-            unfinished.extend(goes_on.then_some(row));
-        }
-        put_off?;
-        duty.stepped(None);
+    Ok(entries)
+}
+
+/// Returns the rows of the passes that have more steps.
+async fn carry_out(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>, Failure> {
+    let Entry { rows, requests, .. } = entry;
+    let has_more =
+        |request: &Request| matches!(&request.operation, Operation::Tidy(step) if step.through.is_some());
+    let has_more: Vec<bool> = requests.iter().map(has_more).collect();
+    let _turn = duty.turn().await;
+    let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
+    let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
+    let (mut unfinished, mut put_off) = (Vec::new(), Ok(()));
+    for ((row, has_more), answer) in rows.into_iter().zip(has_more).zip(answers) {
+        let goes_on = has_more && answer.is_ok();
+        put_off = put_off.and(note(calls, duty, &call, &row, answer));
+        unfinished.extend(goes_on.then_some(row));
     }
+    put_off?;
+    duty.stepped(None);
     Ok(unfinished)
 }
 

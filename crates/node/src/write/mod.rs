@@ -33,9 +33,10 @@ mod usage;
 
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::try_join_all;
-use holdfast_accounts::Request;
+use holdfast_accounts::{Request, Transaction};
 use holdfast_markers::planted;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tokio::sync::oneshot;
@@ -65,6 +66,7 @@ pub(crate) struct Writer {
     row_memory: RowMemory,
     latches: Latches,
     scans: unique_keys::Scans,
+    items_written: AtomicU64,
 }
 
 impl Writer {
@@ -77,7 +79,13 @@ impl Writer {
             row_memory: RowMemory::new(),
             latches: Latches::new(),
             scans: unique_keys::Scans::default(),
+            items_written: AtomicU64::new(0),
         }
+    }
+
+    /// How many items requests have asked to write since this node started.
+    pub(crate) fn items_written(&self) -> u64 {
+        self.items_written.load(Ordering::Relaxed)
     }
 
     /// Number of changes that wait for their turn.
@@ -133,6 +141,15 @@ async fn sequence(
     permit: Option<Arc<Permit>>,
     turn: impl Future<Output = ()>,
 ) -> Result<Vec<Answer>, Failure> {
+    let transactions = requests
+        .iter()
+        .filter_map(|request| request.operation.transaction());
+    let items = transactions
+        .flat_map(Transaction::all_steps)
+        .filter(|step| step.writes());
+    writer
+        .items_written
+        .fetch_add(items.count() as u64, Ordering::Relaxed);
     let began = (!jobs::is_bulk(&requests)).then(Instant::now);
     let count = || {
         if let Some(began) = began {

@@ -1,7 +1,12 @@
-//! What deletions, legal holds and merges do with items.
+//! What expiry, deletions, legal holds and merges do with items.
 
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures::future::join_all;
 use holdfast_types::RowKind;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{ANN, BOB, REALM, item, rows, world};
 use crate::common::eventually;
@@ -47,6 +52,32 @@ async fn a_purge_is_one_entry_and_leaves_no_row() {
     })
     .await;
     assert_eq!(api.usage(REALM).await[..2], [1, 0]);
+}
+
+/// Each sync brings more new items than one log entry of passes removes.
+#[tokio::test(start_paused = true)]
+async fn expired_items_go_as_fast_as_new_ones_come() {
+    let (cluster, api) = world(1).await;
+    let mut accounts = Vec::new();
+    for id in 0..20 {
+        accounts.push(api.account(REALM, &format!("user-{id}")).await);
+    }
+    cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(500));
+    let (written, began) = (Cell::new(0), Instant::now());
+    let client = async |account| {
+        while began.elapsed() < Duration::from_secs(60) {
+            let put = |_| {
+                let key = written.replace(written.get() + 1).to_string();
+                json!({ "collection": "tokens", "key": key, "json": "0", "ttl": "1s" })
+            };
+            let writes: Vec<_> = (0..20).map(put).collect();
+            api.ok("Transact", json!({ "name": account, "writes": writes }))
+                .await;
+        }
+    };
+    join_all(accounts.iter().map(client)).await;
+    let (left, written) = (rows(&cluster, RowKind::Item), written.get());
+    assert!(written > 10_000 && left < written / 3, "{left} of {written}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -127,6 +127,9 @@ pub(crate) struct Turn<'b> {
 impl Budget {
     /// Waits until this lane may take its next step.
     pub(crate) async fn turn<'b>(&'b self, lane: &'b Lane) -> Turn<'b> {
+        if super::is_urgent() {
+            return self.begin(None);
+        }
         let _first = lane.queue.lock().await;
         let begin_or_rest = |debt: &mut Meter, width: f64| {
             if debt.running as f64 >= width || debt.running >= self.steps_max() {
