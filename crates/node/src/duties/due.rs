@@ -39,6 +39,8 @@ const TOGETHER: usize = 32;
 const READ_TOGETHER: usize = 4;
 /// The most items that the passes in one log entry remove, roughly. Other writes wait for it.
 const ITEMS_MAX: usize = 128;
+/// The most log entries that an urgent step has in progress.
+const ENTRIES_MAX: usize = 64;
 /// How long unfinished passes go on before the deadlines are read again.
 const TURN: Duration = Duration::from_secs(1);
 /// The pause after changes that were put off.
@@ -122,7 +124,7 @@ struct Entry {
 async fn step(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<(Vec<DueRow>, usize), Failure> {
     let entries = entries(calls, duty, rows).await?;
     let items = entries.iter().map(|entry| entry.items).sum();
-    let at_once = if budget::is_urgent() { rows.len() } else { 1 };
+    let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
     let carried_out = stream::iter(entries).map(|entry| carry_out(calls, duty, entry));
     Ok((carried_out.buffered(at_once).try_concat().await?, items))
 }

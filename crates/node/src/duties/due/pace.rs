@@ -4,12 +4,12 @@
 //! disk would fill up. So while clients write many items, each step removes twice as many as they
 //! wrote during the step before. Such a step is urgent, and slows those clients down.
 
-use super::TOGETHER;
+use super::{ENTRIES_MAX, TOGETHER};
 
 /// How many items go for each one that comes. The surplus makes up for the pauses between rounds.
 const SURPLUS: usize = 2;
 /// The most passes in an urgent step. This bounds its memory.
-const PASSES_MAX: usize = 64 * TOGETHER;
+const PASSES_MAX: usize = ENTRIES_MAX * TOGETHER;
 
 /// The size of the next step.
 pub(super) struct Pace {
