@@ -149,7 +149,7 @@ pub enum Rejection {
     ItemsMoving,
     /// An import does not fit the realm's mirror: by its mode, its caller or its generation.
     NotTheMirror,
-    /// A comparison has found that these fields differ.
+    /// A comparison has found that these fields differ, or these parts of them. They are sorted.
     Differs(Vec<String>),
     /// The request id was used before with different content.
     RequestIdReused,

@@ -30,6 +30,7 @@ pub use crate::v1::Reason;
 pub use holdfast_api::errors::{
     DOMAIN, ErrorView, OUTCOME_KEY, OutcomeView, THIS_CALL_KEY, TLS_NEEDED, reason_name, settles,
 };
+pub use mirror::differing_paths;
 pub use transport::MESSAGE;
 
 /// The trailer that tells gRPC libraries when to retry, in milliseconds (gRFC A6).

@@ -6,7 +6,7 @@ use holdfast_types::{Credential, CredentialValue, LoginActivity};
 use super::credentials::{added, replace};
 use crate::draft::{Draft, Stop};
 use crate::secrets::{has_same_secrets, highest_uses, raise_use, uses};
-use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, kind};
+use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
 /// Writes the rows that differ. Those of an account that `is_new` are not read.
 pub(super) fn store<V: View>(
@@ -80,6 +80,12 @@ fn succeed(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential 
     {
         new.details.backup_state = new.details.backup_state.or(old.details.backup_state);
         new.details.user_verified = new.details.user_verified.max(old.details.user_verified);
+    }
+    // Release 0.4.0 has copied hashes without their labels.
+    if let (CredentialValue::PasswordHash(old), CredentialValue::PasswordHash(new)) = (&old.value, &mut value)
+        && old.0 == hash::unlabelled(&new.0)
+    {
+        new.clone_from(old);
     }
     if (&old.value, &old.display_name) != (&value, &new.display_name) {
         replace(&mut next, value, ctx.now, false);

@@ -3,6 +3,8 @@
 //! The result does not depend on earlier items, so a user can be copied any number of times. A
 //! comparison makes the same plan, and only reports what that would change. So the two agree.
 
+mod parts;
+
 use holdfast_markers::reached;
 use holdfast_types::{
     Account, AccountState, Credential, CredentialValue, Deletion, Identifier, Refusal, Rejection, Restriction,
@@ -13,7 +15,9 @@ use super::restore::{check_times, date_parts};
 use crate::check::Wanted;
 use crate::draft::{Draft, Effect, Stop};
 use crate::identifiers::List;
-use crate::{ChangeKind, Mirroring, NewAccount, NewVerification, Past, RowKey, SourceRow, View, event};
+use crate::{
+    ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
+};
 
 /// The code of the restriction of an account whose row cannot be imported.
 const UNREADABLE: &str = "source_unreadable";
@@ -37,14 +41,11 @@ pub(crate) fn mirror<'a, V: View>(
     draft.check.finish()?;
     let beside = draft.written_beside(&after.id);
     if compares {
-        let mut beside = beside.clone();
-        if let SourceRow::Present(row) = &mirroring.row
-            && !beside.contains(&"credentials")
-            && lacks_a_use(&draft.credentials()?, &row.0)
-        {
-            beside.push("credentials");
-        }
-        require_equal(draft, beside, found.as_ref(), &after)?;
+        let lacks_a_use = match &mirroring.row {
+            SourceRow::Present(row) => lacks_a_use(&draft.credentials()?, &row.0),
+            _ => false,
+        };
+        require_equal(draft, found.as_ref(), &after, lacks_a_use)?;
     }
     let kind = match &found {
         None => ChangeKind::Created,
@@ -73,33 +74,66 @@ fn lacks_a_use(stored: &[Credential], new: &NewAccount) -> bool {
         CredentialValue::RecoveryCodes(codes) => codes.iter().filter_map(|code| code.use_time).count(),
         _ => 0,
     };
-    let there: usize = new.credentials.iter().map(|one| used(&one.new.value)).sum();
-    stored.iter().any(|one| used(&one.value) > there)
+    let mut there = new.credentials.iter().map(|one| &one.new.value);
+    let there = there.find(|value| matches!(value, CredentialValue::RecoveryCodes(_)));
+    there.is_some_and(|there| stored.iter().any(|one| used(&one.value) > used(there)))
 }
 
-/// Ends a comparison. `beside` names the rows besides the record that the plan would write.
+/// Ends a comparison.
 fn require_equal<V: View>(
     draft: &mut Draft<'_, V>,
-    mut beside: Vec<&str>,
     found: Option<&Account>,
     after: &Account,
-) -> Result<(), Rejection> {
+    lacks_a_use: bool,
+) -> Result<(), Stop<V::Error>> {
     let found = found.ok_or_else(|| Rejection::Differs(vec!["account".into()]))?;
-    beside.extend(
-        draft
-            .written(&RowKey::Activity(after.id.clone()))
-            .map(|_| "activity"),
-    );
+    let mut beside = draft.written_beside(&after.id);
+    let activity = draft.written(&RowKey::Activity(after.id.clone()));
+    beside.extend(activity.map(|_| "activity"));
     beside.extend((found.create_time != after.create_time).then_some("create_time"));
-    draft.discard_writes();
-    match beside.is_empty() && found == after {
-        true => Ok(()),
-        false => Err(Rejection::Differs(event::changed_fields(
-            &beside,
-            Some(found),
-            after,
-        ))),
+    let mut paths = Vec::from_iter(lacks_a_use.then(|| "credentials".to_owned()));
+    for field in event::changed_fields(&beside, Some(found), after) {
+        match differing_parts(draft, &field, found, after)? {
+            parts if parts.is_empty() => paths.push(field),
+            parts => paths.extend(parts.into_iter().map(str::to_owned)),
+        }
     }
+    draft.discard_writes();
+    paths.sort();
+    paths.dedup();
+    match paths.is_empty() && found == after {
+        true => Ok(()),
+        false => Err(Rejection::Differs(paths).into()),
+    }
+}
+
+/// The parts of a field that the plan would change. Empty if only the whole field can be named.
+fn differing_parts<V: View>(
+    draft: &mut Draft<'_, V>,
+    field: &str,
+    found: &Account,
+    after: &Account,
+) -> Result<Vec<&'static str>, Stop<V::Error>> {
+    let id = &after.id;
+    Ok(match field {
+        "credentials" => {
+            let stored = draft.credentials()?;
+            match draft.written(&RowKey::Credentials(id.clone())) {
+                Some(Some(Row::Credentials(source))) => parts::of_credentials(&stored, source),
+                _ => parts::of_credentials(&stored, &[]),
+            }
+        }
+        "consents" => {
+            let stored = draft.as_stored::<kind::Consents>(id)?.decisions;
+            match draft.written(&RowKey::Consents(id.clone())) {
+                Some(Some(Row::Consents(source))) => parts::of_consents(&stored, &source.decisions),
+                _ => parts::of_consents(&stored, &[]),
+            }
+        }
+        "identifiers" => parts::of_identifiers(&found.identifiers, &after.identifiers),
+        "restrictions" => parts::of_restrictions(&found.restrictions, &after.restrictions),
+        _ => Vec::new(),
+    })
 }
 
 /// A part of an account, and why it lacks an identifier of the item.

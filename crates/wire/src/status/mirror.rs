@@ -3,6 +3,7 @@
 use holdfast_types::FieldViolation;
 
 use super::{Problem, Reason};
+use crate::v1;
 
 pub(super) fn mirrored() -> Problem {
     Problem::new(
@@ -19,12 +20,32 @@ pub(super) fn not_the_mirror() -> Problem {
     )
 }
 
-pub(super) fn differs(fields: &[String]) -> Problem {
+/// Begins the description of a field that differs only in the parts that follow.
+const DIFFERS_IN: &str = "differs in ";
+
+/// The field that a path such as `credentials.display_name` is a part of.
+fn field_of(path: &str) -> &str {
+    match path.split_once('.') {
+        Some((field, _)) if field != "attributes" => field,
+        _ => path,
+    }
+}
+
+pub(super) fn differs(paths: &[String]) -> Problem {
+    let violation = |paths: &[String]| match field_of(&paths[0]) {
+        field if paths == [field] => FieldViolation::new(field, "differs"),
+        field => FieldViolation::new(field, format!("{DIFFERS_IN}{}", paths.join(", "))),
+    };
+    let by_field = paths.chunk_by(|one, next| field_of(one) == field_of(next));
     Problem {
-        violations: fields
-            .iter()
-            .map(|field| FieldViolation::new(field, "differs"))
-            .collect(),
+        violations: by_field.map(violation).collect(),
         ..Problem::new(Reason::AccountDiffers, "the account differs from the item")
     }
+}
+
+/// The fields that a comparison has found to differ, or their parts where it names them.
+pub fn differing_paths(result: &v1::ImportItemResult) -> String {
+    let violations = result.violations.iter();
+    let paths = violations.map(|one| one.description.strip_prefix(DIFFERS_IN).unwrap_or(&one.field));
+    paths.collect::<Vec<_>>().join(", ")
 }

@@ -352,8 +352,10 @@ impl Report {
         match shared.or(pending.repeated.as_ref()) {
             Some(more) => format!("{}; {more}", result.message),
             None if result.reason() == v1::Reason::AccountDiffers => {
-                let fields: Vec<&str> = result.violations.iter().map(|one| one.field.as_str()).collect();
-                format!("the account differs in {}", fields.join(", "))
+                format!(
+                    "the account differs in {}",
+                    holdfast_wire::status::differing_paths(result)
+                )
             }
             None if reason == TAKEN && self.mode == Mode::Mirror => {
                 format!(
