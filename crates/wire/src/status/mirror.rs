@@ -33,7 +33,8 @@ fn field_of(path: &str) -> &str {
 
 pub(super) fn differs(paths: &[String]) -> Problem {
     let violation = |paths: &[String]| match field_of(&paths[0]) {
-        field if paths == [field] => FieldViolation::new(field, "differs"),
+        // The whole field sorts before its parts, and includes them.
+        field if paths[0] == field => FieldViolation::new(field, "differs"),
         field => FieldViolation::new(field, format!("{DIFFERS_IN}{}", paths.join(", "))),
     };
     let by_field = paths.chunk_by(|one, next| field_of(one) == field_of(next));

@@ -1,8 +1,8 @@
 //! Makes expired items go as fast as new ones come.
 //!
 //! Bulk work gets only what requests can spare. That is too little for expiry on a busy node, whose
-//! disk would fill up. So while clients write many items, each step removes twice as many as they
-//! wrote during the step before. Such a step is urgent, and slows those clients down.
+//! disk would fill up. So each item that clients write owes the removal of two. While usual steps do
+//! not pay that debt, steps are urgent, and slow those clients down.
 
 use super::{ENTRIES_MAX, TOGETHER};
 
@@ -10,11 +10,15 @@ use super::{ENTRIES_MAX, TOGETHER};
 const SURPLUS: usize = 2;
 /// The most passes in an urgent step. This bounds its memory.
 const PASSES_MAX: usize = ENTRIES_MAX * TOGETHER;
+/// The most debt. It bounds the time for which clients are slowed down after a long wait.
+const OWED_MAX: usize = 100_000;
 
 /// The size of the next step.
 pub(super) struct Pace {
     /// The count of written items when the last step began.
     written: u64,
+    /// The items that are still to be removed for them.
+    owed: usize,
     /// The passes in that step, and the items that they removed.
     passes: usize,
     items: usize,
@@ -24,6 +28,7 @@ impl Pace {
     pub(super) fn new(written: u64) -> Self {
         Pace {
             written,
+            owed: 0,
             passes: TOGETHER,
             items: TOGETHER,
         }
@@ -32,16 +37,18 @@ impl Pace {
     /// Begins a step, and returns how many passes are urgent. `None`: a usual step keeps up.
     pub(super) fn begin(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
-        let owed = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(SURPLUS));
-        let passes = owed.saturating_mul(self.passes).div_ceil(self.items);
+        let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(SURPLUS));
+        self.owed = self.owed.saturating_add(more).min(OWED_MAX);
+        let passes = (self.owed * self.passes).div_ceil(self.items);
         // Steps grow gradually, or a long wait would be followed by one that holds up all writes.
         let most = (2 * self.passes).clamp(TOGETHER, PASSES_MAX);
-        (owed >= TOGETHER).then_some(passes.min(most))
+        (self.owed >= TOGETHER).then_some(passes.min(most))
     }
 
     /// Notes what the step has done. A pass that removes nothing costs as much as one item.
     pub(super) fn end(&mut self, passes: usize, items: usize) {
         (self.passes, self.items) = (passes, items.max(passes));
+        self.owed = self.owed.saturating_sub(self.items);
     }
 }
 
@@ -63,7 +70,8 @@ mod tests {
     #[test]
     fn steps_follow_the_writes() {
         assert_eq!(steps(15, 1), [None; 6]);
-        assert_eq!(steps(200, 1), [64, 128, 256, 400, 400, 400].map(Some));
+        // What the first steps leave undone is not forgotten.
+        assert_eq!(steps(200, 1), [64, 128, 256, 512, 1_024, 416].map(Some));
         assert_eq!(steps(200, 100), [64, 4, 4, 4, 4, 4].map(Some));
         assert_eq!(steps(1 << 40, 0)[5], Some(PASSES_MAX));
     }
