@@ -2204,8 +2204,8 @@ type CompleteLoginRequest struct {
 	//	*CompleteLoginRequest_RecoveryCode
 	//	*CompleteLoginRequest_Totp
 	Used isCompleteLoginRequest_Used `protobuf_oneof:"used"`
-	// The password of a successful login, also beside what it uses up. The request fails if the
-	// password was changed meanwhile.
+	// The password that a successful login has checked. It can be set together with a second factor.
+	// The request fails if the password was changed meanwhile.
 	Password *PasswordUse `protobuf:"bytes,9,opt,name=password,proto3" json:"password,omitempty"`
 	// Required for a success. Of a failure's session, only the caller's role for its collection is
 	// checked.
