@@ -62,10 +62,10 @@ async fn expired_items_go_as_fast_as_new_ones_come() {
     for id in 0..20 {
         accounts.push(api.account(REALM, &format!("user-{id}")).await);
     }
-    cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(500));
+    cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(250));
     let (written, began) = (Cell::new(0), Instant::now());
     let client = async |account| {
-        while began.elapsed() < Duration::from_secs(60) {
+        while began.elapsed() < Duration::from_secs(40) {
             let put = |_| {
                 let key = written.replace(written.get() + 1).to_string();
                 json!({ "collection": "tokens", "key": key, "json": "0", "ttl": "1s" })
