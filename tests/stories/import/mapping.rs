@@ -226,3 +226,53 @@ async fn tokens_that_are_keys_are_not_shown() {
         fs::remove_file(path).unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_of_a_list_is_chosen_by_the_value_of_a_key() {
+    let cluster = &Cluster::single().await;
+    let login = |kind, issuer, id| json!({ "signInType": kind, "issuer": issuer, "issuerAssignedId": id });
+    let (email, name) = (
+        login("emailAddress", "shop", "b@example.org"),
+        login("userName", "shop", "bobby"),
+    );
+    let users = json!({ "value": [
+        { "id": "a", "identities": [login("emailAddress", "shop", "a@example.org")] },
+        { "id": "b", "identities": [name, email] },
+        { "id": "c", "identities": [login("federated", "google.com", "108")] },
+    ] });
+    write(cluster, "users", &users.to_string());
+    let logins = async || {
+        let accounts = exported(cluster, "export").await;
+        let logins = accounts
+            .iter()
+            .flat_map(|one| one["identifiers"].as_array().unwrap());
+        logins
+            .map(|one| one["value"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
+    };
+    run(
+        cluster,
+        "import users --from json --users-in value --dry-run --write-mapping m.toml",
+        0,
+    )
+    .await;
+    correct(
+        cluster,
+        &[("identities[google].issuerAssignedId", "external:google")],
+    );
+    run(cluster, "import users --from json --mapping m.toml", 0).await;
+    assert_eq!(logins().await, ["a@example.org", "b@example.org", "bobby", "108"]);
+
+    // Any key can choose.
+    let contacts =
+        json!([{ "use": "work", "to": "w@example.org" }, { "use": "home", "to": "h@example.org" }]);
+    write(
+        cluster,
+        "more",
+        &json!([{ "id": "d", "contacts": contacts }]).to_string(),
+    );
+    let mapping = "[columns]\nid = 'account_id'\ncontacts = 'ignore'\n'contacts[use=home].to' = 'email'";
+    write(cluster, "m.toml", mapping);
+    run(cluster, "import more --from json --mapping m.toml", 0).await;
+    assert_eq!(logins().await[4..], ["h@example.org"]);
+}

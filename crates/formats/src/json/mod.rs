@@ -341,6 +341,10 @@ impl From<v1::Identifier> for IdentifierJson {
 }
 
 impl VerificationJson {
+    pub(crate) fn is_verified(&self) -> bool {
+        names::verification(&self.state) == Ok(v1::VerificationState::Verified)
+    }
+
     fn into_proto(self) -> Result<v1::Verification, String> {
         let state = names::verification(&self.state).map_err(|why| format!("verification.state: {why}"))?;
         let verify_time = match self.verify_time {

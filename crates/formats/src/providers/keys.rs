@@ -15,11 +15,11 @@ pub(super) const OTHERS: &str = ".*";
 const ROWS_MIN: u64 = 10;
 
 /// Usual words in the names of fields, besides the names whose meaning can be guessed.
-const WORDS: &str = "access account address admin age api app at auth avatar ban bio birth birthday city code codes \
-    company count country created data date email end expires first gender group groups has hash id identity is \
-    key keys label language last locale login metadata middle name nickname note number password phone picture plan \
+const WORDS: &str = "access account address admin age api app assigned at auth avatar ban bio birth birthday city code codes \
+    company count country created data date email end expires first gender group groups has hash id identity in is \
+    issuer key keys label language last locale login metadata middle name nickname note number password phone picture plan \
     postal primary profile provider providers reason refresh region reset role roles secret session sessions \
-    settings start state street sub subject tags team theme tier time title token tokens type until updated url user \
+    settings sign start state street sub subject tags team theme tier time title token tokens type until updated url user \
     username value verification verified website zip";
 
 /// For each key, the number of rows that have it, and the last of them.

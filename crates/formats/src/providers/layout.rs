@@ -93,6 +93,11 @@ impl Layout {
             .position(|meaning| *meaning == Meaning::Field(Column::AccountId))
     }
 
+    /// The position of the column with this name.
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|known| known == name)
+    }
+
     pub(crate) fn census(&self) -> Census {
         Census::new(self.mapping.clone(), &self.names, &self.meanings)
     }

@@ -16,7 +16,7 @@ pub(super) const NO_FIELD: &str = "Holdfast has no field for it";
 /// The remark about a field that bars the login.
 pub(super) const RESTRICTED: &str = "the account is restricted";
 /// The reason for what `--map ignore` names.
-const IGNORED: &str = "it is ignored";
+pub(super) const IGNORED: &str = "it is ignored";
 
 /// Maximum number of fields that a report lists by name.
 const FIELDS_MAX: usize = 1_000;
@@ -46,6 +46,8 @@ pub struct Rest {
     pub(super) create_time: Option<String>,
     /// The credentials to store with the account.
     pub credentials: Vec<Credential>,
+    /// The column that the password's hash is from.
+    pub(super) password_field: Option<String>,
     /// The credentials that cannot be stored, by their fields.
     pub lost: Vec<FieldViolation>,
     /// The fields that keep the account from being imported until their meaning is given.

@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn a_mapping_that_would_lose_values_is_refused() {
         for (pairs, words) in [
-            (&[("mail", "E-Mail")][..], "there is no such column"),
+            (&[("mail", "E-Mail")][..], "this is no meaning"),
             (&[("locale", "A"), ("locale", "B")], "two columns for locale"),
             (
                 &[("attributes.a", "A"), ("attributes.a:int64", "B")],

@@ -74,7 +74,7 @@ impl Meaning {
             "verified_emails" => Meaning::VerifiedList("email"),
             "verified_phones" => Meaning::VerifiedList("phone"),
             _ => Meaning::Field(Column::documented(field).map_err(|_| {
-                format!("there is no such column; the columns are {COLUMN_NAMES}; and also {MORE_FIELDS}")
+                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {MORE_FIELDS}")
             })?),
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! A column is the path of a value, such as `profile.city` or `emails[0].address`. In a list of
 //! logins at well-known providers, the provider stands for the position: `identities[google].id`.
+//! So can a key's value: `identities[signInType=userName].issuerAssignedId`.
 //! The column `profile.*` has the fields of `profile` that no other column names.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -232,7 +233,8 @@ impl Objects {
             Value::Array(list) if has_paths => {
                 let mut labels = BTreeSet::new();
                 for (at, value) in list.into_iter().enumerate() {
-                    let label = provider(&value).filter(|label| labels.insert(label.clone()));
+                    let label = self.label(&path, at, &value);
+                    let label = label.filter(|label| labels.insert(label.to_lowercase()));
                     let label = label.unwrap_or_else(|| at.to_string());
                     self.spread(row, format!("{path}[{label}]"), value, is_ignored);
                 }
@@ -240,6 +242,16 @@ impl Objects {
             _ if is_ignored => {}
             value => row.unknown.push((path, !fields::is_empty(&value))),
         }
+    }
+
+    /// What stands for the position of an entry in the list at `path`.
+    fn label(&self, path: &str, at: usize, entry: &Value) -> Option<String> {
+        let is_named = |label: &String| self.named.contains(&format!("{path}[{label}]").to_lowercase());
+        let choice = |(key, value): (&String, &Value)| Some(format!("{key}={}", fields::text(value)?));
+        let chosen = entry.as_object()?.iter().filter_map(choice).find(is_named);
+        // A mapping may name the positions of such logins instead.
+        let guessed = || sign_in_type(entry).filter(|label| is_named(label) || !is_named(&at.to_string()));
+        chosen.or_else(|| provider(entry)).or_else(guessed)
     }
 }
 
@@ -250,6 +262,18 @@ fn provider(entry: &Value) -> Option<String> {
         .find_map(|key| entry[key].as_str())?;
     let name = name.trim_start_matches("oauth_");
     names::issuer(name).map(|_| name.to_owned())
+}
+
+/// The kind of a login in Microsoft Entra, or its well-known provider.
+fn sign_in_type(entry: &Value) -> Option<String> {
+    let kind = entry["signInType"].as_str().filter(|kind| names::is_key(kind))?;
+    let issuer = entry["issuer"]
+        .as_str()
+        .filter(|issuer| names::issuer(issuer).is_some());
+    Some(match issuer.filter(|_| kind == "federated") {
+        Some(issuer) => issuer.trim_end_matches(".com").to_owned(),
+        None => format!("signInType={kind}"),
+    })
 }
 
 /// The value in MongoDB's `{"$oid":…}` and its like.

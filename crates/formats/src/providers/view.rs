@@ -3,14 +3,14 @@
 //! The values are exact: only SQL's NULL and a blank text mean no value. The same row always gives
 //! the same item, because a comparison would otherwise find differences that no person has made.
 
-use holdfast_types::FieldViolation;
+use holdfast_types::{FieldViolation, Secret};
 use holdfast_wire::v1;
 use serde_json::Value;
 
 use super::bar::Bar;
 use super::census::{Census, shape};
 use super::layout::Layout;
-use super::left_out::Rest;
+use super::left_out::{IGNORED, Rest};
 use super::mapping::Mapping;
 use super::meaning::Meaning;
 use crate::Error;
@@ -27,6 +27,10 @@ pub struct Converted {
     pub item: v1::ImportItem,
     /// What the item lacks of the row, by column. No description repeats a value.
     pub losses: Vec<FieldViolation>,
+    /// What else was done with values, by column. No description repeats a value.
+    pub remarks: Vec<FieldViolation>,
+    /// The password's hash as the row has it. The item may have it in another form.
+    pub original_hash: Option<Secret<String>>,
     /// The claim of each identifier of the item. Equal claims mean the same identifier.
     pub claims: Vec<Vec<u8>>,
 }
@@ -70,7 +74,7 @@ impl View {
     /// # Errors
     /// The column that cannot be read, and why. The text repeats no value.
     pub fn convert(&self, row: &[Option<&str>]) -> Result<Converted, String> {
-        converted(self.0.exact(values(row).collect()))
+        self.converted(row, self.0.exact(values(row).collect()))
     }
 
     /// A census without rows.
@@ -85,39 +89,52 @@ impl View {
             rest.shapes = values(row).map(|value| shape(&value)).collect();
         }
         census.add(read.as_ref().map(|(_, rest)| rest).map_err(String::as_str));
-        converted(read)
+        self.converted(row, read)
+    }
+
+    fn converted(
+        &self,
+        row: &[Option<&str>],
+        read: Result<(AccountJson, Rest), String>,
+    ) -> Result<Converted, String> {
+        let (account, mut rest) = read.map_err(without_values)?;
+        if let Some(doubt) = rest.doubts.first() {
+            return Err(format!("{}: {}", doubt.field, doubt.what));
+        }
+        if account.account_id.is_empty() {
+            return Err("account_id: has no value".to_owned());
+        }
+        if let Some((invalid, _)) = account
+            .identifiers
+            .iter()
+            .zip(&rest.claims)
+            .find(|(_, claim)| claim.is_empty())
+        {
+            return Err(format!("{}: is not a valid identifier", invalid.kind));
+        }
+        let item = rest.item(account, Take::All, true).map_err(without_values)?;
+        let mut remarks = Vec::new();
+        for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED) {
+            let list = if remark.is_loss {
+                &mut rest.lost
+            } else {
+                &mut remarks
+            };
+            list.push(FieldViolation::new(&remark.field, remark.why));
+        }
+        let hash = rest.password_field.and_then(|name| row[self.0.position(&name)?]);
+        Ok(Converted {
+            item,
+            losses: rest.lost,
+            remarks,
+            original_hash: hash.map(|hash| Secret(hash.to_owned())),
+            claims: rest.claims,
+        })
     }
 }
 
 fn values(row: &[Option<&str>]) -> impl Iterator<Item = Value> {
     row.iter().map(|text| Value::from(*text))
-}
-
-fn converted(read: Result<(AccountJson, Rest), String>) -> Result<Converted, String> {
-    let (account, mut rest) = read.map_err(without_values)?;
-    if let Some(doubt) = rest.doubts.first() {
-        return Err(format!("{}: {}", doubt.field, doubt.what));
-    }
-    if account.account_id.is_empty() {
-        return Err("account_id: has no value".to_owned());
-    }
-    if let Some((invalid, _)) = account
-        .identifiers
-        .iter()
-        .zip(&rest.claims)
-        .find(|(_, claim)| claim.is_empty())
-    {
-        return Err(format!("{}: is not a valid identifier", invalid.kind));
-    }
-    let item = rest.item(account, Take::All, true).map_err(without_values)?;
-    let spoiled = rest.remarks.iter().filter(|remark| remark.is_loss);
-    rest.lost
-        .extend(spoiled.map(|remark| FieldViolation::new(&remark.field, remark.why)));
-    Ok(Converted {
-        item,
-        losses: rest.lost,
-        claims: rest.claims,
-    })
 }
 
 /// Messages about a file show the value between backticks. Those of a move are stored and logged.

@@ -283,8 +283,17 @@ impl Draft {
         }
         // If the file has parts, all of its users lack the same setting.
         let has_parts = parts.get("salt").or(parts.get("algorithm")).is_some();
+        // The source of a move gets the hash back, and Spring cannot check it without its label.
+        let text = parts
+            .get("hash")
+            .filter(|_| self.mapping.is_view)
+            .map(str::to_owned);
         match parts.hash(&self.mapping.hash) {
-            Ok(hash) => self.password_hash(&field, hash),
+            Ok(hash) => {
+                let labelled = text.filter(|text| hash::unlabelled(text) == hash);
+                self.password_hash(&field, labelled.unwrap_or(hash));
+                self.rest.password_field = Some(field);
+            }
             Err(Unusable::Missing(setting))
                 if has_parts && !self.mapping.without_credentials && !self.mapping.is_view =>
             {

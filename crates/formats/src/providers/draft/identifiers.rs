@@ -86,6 +86,12 @@ impl Draft {
             let at = at.unwrap_or_else(|| self.add(kind, &listed.issuer, &listed.value, Vec::new()));
             let known = &mut self.account.identifiers[at];
             listed.kind = std::mem::take(&mut known.kind);
+            if let Some(given) = &mut listed.verification
+                && given.method.is_empty()
+                && given.is_verified()
+            {
+                given.method = verification().method;
+            }
             listed.verification = listed.verification.or(known.verification.take());
             *known = listed;
         }
@@ -107,7 +113,12 @@ impl Draft {
             _ => IdentifierKind::Username,
         };
         let verified = verified && kind == IdentifierKind::Username;
-        if self.identifier(kind, "", value, verified).is_some() {
+        let count = self.rest.claims.len();
+        if let Some(at) = self.identifier(kind, "", value, verified) {
+            if at == count && kind != IdentifierKind::Username && self.mapping.is_view {
+                let what = "it became an email address or a phone number, so the account has no user name";
+                self.rest.note("username", what);
+            }
             return;
         }
         let issuer = self.mapping.rules.username_issuer.clone();

@@ -44,6 +44,50 @@ fn a_user_name_logs_in_or_is_a_named_loss() {
 }
 
 #[test]
+fn a_user_name_that_is_an_address_gets_a_remark() {
+    let remarks = |email| {
+        convert(&[("email", email), ("username", "old@x.org")], "")
+            .unwrap()
+            .remarks
+    };
+    assert_eq!(remarks("old@x.org"), []);
+    assert_eq!(remarks("new@x.org")[0].field, "username");
+}
+
+#[test]
+fn a_verification_needs_no_method() {
+    for (state, method) in [("VERIFIED", "import"), ("UNVERIFIED", "")] {
+        let list = format!(r#"[{{"kind":"email","value":"a@x.org","verification":{{"state":"{state}"}}}}]"#);
+        let account = convert(&[("identifiers", &list)], "")
+            .unwrap()
+            .item
+            .account
+            .unwrap();
+        assert_eq!(
+            account.identifiers[0].verification.as_ref().unwrap().method,
+            method
+        );
+    }
+}
+
+#[test]
+fn a_hash_keeps_its_label_and_its_original_text() {
+    let labelled = format!("{{bcrypt}}{BCRYPT}");
+    for (text, stored) in [
+        (labelled.clone(), &labelled[..]),
+        (format!("b'{BCRYPT}'"), BCRYPT),
+    ] {
+        let user = convert(&[("password_hash", &text)], "").unwrap();
+        let hash = v1::PasswordHash {
+            hash: stored.to_owned(),
+        };
+        let value = &user.item.secrets.unwrap().credentials[0].value;
+        assert_eq!(*value, Some(v1::credential::Value::PasswordHash(hash)));
+        assert_eq!(user.original_hash.unwrap().0, text);
+    }
+}
+
+#[test]
 fn times_and_lists_are_kept() {
     let time = "2020-10-06 17:35:35+02";
     let credentials =
@@ -64,7 +108,9 @@ fn times_and_lists_are_kept() {
         ("credentials", &credentials),
         ("consents", &consents),
     ];
-    let Converted { item, losses, claims } = convert(&row, "").unwrap();
+    let Converted {
+        item, losses, claims, ..
+    } = convert(&row, "").unwrap();
     let (account, secrets) = (item.account.unwrap(), item.secrets.unwrap());
     let [
         v1::Credential {
@@ -148,9 +194,17 @@ fn a_draft_has_counts_but_no_values_and_is_read_back() {
 
     let text = text.replace("= \"undecided\"", "= \"ignore\"");
     let mapping = Mapping::parse("m", &text).unwrap();
+    // What the draft ignores gets no remark.
+    let without_remarks = |user| Converted {
+        remarks: Vec::new(),
+        ..user
+    };
     assert_eq!(
-        view(&mapping, columns, "").unwrap().convert(&row),
-        guessed.convert(&row)
+        view(&mapping, columns, "")
+            .unwrap()
+            .convert(&row)
+            .map(without_remarks),
+        guessed.convert(&row).map(without_remarks)
     );
     let saved = format!("\u{feff}# checked\n{text}").replace('\n', " \r\n");
     assert_eq!(Mapping::parse("m", &saved).unwrap().digest(), mapping.digest());
