@@ -221,3 +221,22 @@ async fn an_ignored_password_does_not_count_as_stored() {
         (&json!(0), &json!(1))
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_hold_says_that_its_values_are_missing() {
+    let cluster = &Cluster::single().await;
+    let is_missing = async |realm: &str| {
+        let held = run(cluster, &format!("account held ada --case 7 --realm {realm}"), 0).await;
+        held.stderr
+            .contains("the values that the hold has kept are missing")
+    };
+    run(cluster, "account create --id ada", 0).await;
+    run(cluster, "account hold ada --case 7", 0).await;
+    assert!(!is_missing("default").await);
+    run(cluster, "account update ada --display-name Later", 0).await;
+    assert!(!is_missing("default").await);
+    write(cluster, "all.jsonl", &run(cluster, "export", 0).await.stdout);
+    run(cluster, "realm create copy", 0).await;
+    run(cluster, "import --restore --realm copy - < all.jsonl", 0).await;
+    assert!(is_missing("copy").await);
+}

@@ -71,7 +71,22 @@ pub(crate) async fn show(held: &Held, global: &Global) -> Result<(), Failure> {
         consistency: None,
     };
     let response = global.client()?.get_held_account(request, &global.call()).await?;
+    if let Some(account) = &response.account
+        && is_later_than_its_hold(account, &held.case_reference)
+    {
+        note!(
+            "warning: the values that the hold has kept are missing, as after the import of an export; \
+             these are later ones"
+        );
+    }
     show::account(global, response.account, &response.consistency_token)
+}
+
+/// Placing a hold is the last change of the values that it keeps.
+fn is_later_than_its_hold(account: &v1::Account, case: &str) -> bool {
+    let order = |time: Option<prost_types::Timestamp>| time.map(|time| (time.seconds, time.nanos));
+    let mut holds = account.legal_holds.iter();
+    holds.any(|hold| hold.case_reference == case && order(hold.create_time) < order(account.update_time))
 }
 
 /// Runs `account lift-hold`.
