@@ -1,6 +1,7 @@
 //! Servers that a test can kill, each on a loopback address or on ports of its own.
 
 mod cloud;
+mod pgbouncer;
 mod standby;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};

@@ -2,7 +2,10 @@
 
 mod bad_days;
 mod ids;
+mod migrations;
+mod odd_values;
 mod one_writer;
+mod other_schemas;
 mod secured;
 mod silent_losses;
 pub(crate) mod site;
@@ -14,7 +17,7 @@ use holdfast_tests::cli;
 use holdfast_tests::cluster::{Cluster, binary};
 
 use self::site::{ROOT, Site};
-use self::writers::Writers;
+use self::writers::{SHOP, Writers};
 
 /// Holds up the beginning of a phase while the test has that phase's lock.
 const GATES: &str = "
@@ -64,7 +67,7 @@ async fn no_acknowledged_write_is_lost_in_either_direction() {
         return;
     };
     site.open_shop("users_per_second_max = 400\npause_seconds_max = 120");
-    let writers = Writers::start(&site);
+    let writers = Writers::start(&site, &SHOP);
     site.expect("check", 0, "pbkdf2-sha256").await;
     site.set_up().await;
     site.sql(GATES);
@@ -117,9 +120,9 @@ async fn no_acknowledged_write_is_lost_in_either_direction() {
     site.expect("back", 0, "").await;
     writers.go_on().await;
 
-    let steps = writers.stop().await;
+    let written = writers.stop().await;
     site.expect("verify", 0, "").await;
-    writers::assert_all_written(&site, steps).await;
+    writers::assert_all_written(&site, &SHOP, written).await;
     site.expect("switch", 0, "").await;
     drop(run);
     site.expect("finish", 0, "over").await;

@@ -90,6 +90,49 @@ pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<S
     Ok(texts(&ask(db, settings, false, query).await?))
 }
 
+/// The tables whose fence is not as wanted. One without the trigger has no fence.
+pub(crate) async fn fenced_otherwise(db: &Client, settings: &Settings, is_up: bool) -> Attempt<Vec<String>> {
+    let query = format!(
+        "SELECT id::regclass::text FROM watched LEFT JOIN pg_trigger ON tgrelid = id AND tgname = 'holdfast_fence'
+         WHERE coalesce(tgenabled, 'D') <> '{}' ORDER BY 1",
+        if is_up { 'A' } else { 'D' }
+    );
+    Ok(texts(&ask(db, settings, false, &query).await?))
+}
+
+/// One sentence for each table whose trigger reads a column that is gone.
+pub(crate) async fn broken_triggers(db: &Client) -> Attempt<Vec<String>> {
+    let query = "
+        SELECT format('each write to %s fails, because the column that its trigger reads was renamed or dropped',
+                      tgrelid::regclass)
+        FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
+        WHERE tgname = 'holdfast_queue' AND tgparentid = 0 AND NOT EXISTS (
+            SELECT FROM pg_attribute WHERE attrelid = tgrelid AND strpos(prosrc, format('(OLD.%I::text)', attname)) > 0)";
+    Ok(texts(&db.query(query, &[]).await?))
+}
+
+/// Names the oldest other transaction that writes to the tables, or has locked rows of them.
+pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Attempt<String> {
+    let query = "
+        SELECT concat('process ', pid, ' of ', usename, ', open since ' || date_trunc('second', xact_start))
+        FROM pg_locks JOIN pg_stat_activity USING (pid)
+        WHERE relation IN (TABLE watched) AND database = datid AND datname = current_database() AND granted
+        AND mode NOT IN ('AccessShareLock', 'ShareUpdateExclusiveLock') AND pid <> pg_backend_pid()
+        ORDER BY age(backend_xid) DESC NULLS LAST, xact_start LIMIT 1";
+    let oldest = texts(&ask(db, settings, false, query).await?).pop();
+    Ok(oldest.unwrap_or_else(|| "it has ended since".to_owned()))
+}
+
+/// One sentence for each view that changes with the time.
+pub(crate) async fn clocked(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let query = r"
+        SELECT format('%s reads the clock, but no trigger reports what changes with it; for the end of a ban, use '
+                      'restriction_ends.CODE', oid::regclass)
+        FROM read WHERE relkind = 'v' AND pg_get_viewdef(oid) ~*
+            '\m((now|(clock|statement|transaction)_timestamp)\(\)|current_(date|timestamp)\M|localtimestamp\M)'";
+    Ok(texts(&ask(db, settings, false, query).await?))
+}
+
 /// One sentence for each table whose trigger was made for another column.
 pub(crate) async fn miswatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();

@@ -19,8 +19,8 @@ use crate::ids::Verdict;
 use crate::importer::Importer;
 use crate::put_back::PutBack;
 use crate::session::Session;
-use crate::view::{self, Columns, User};
-use crate::{Attempt, Move, Progress, catalog, once, problems, realm, told};
+use crate::view::{self, Columns, User, View};
+use crate::{Attempt, Move, Progress, catalog, encoding, once, problems, realm, timeline, told};
 
 /// What `docs/sizing.md` and `docs/performance.md` give for a realistic account.
 const ACCOUNT_BYTES: u64 = 707;
@@ -74,20 +74,10 @@ impl Move {
     pub async fn check(&self, progress: Progress<'_>) -> Result<Checked, Error> {
         once(Box::pin(async {
             let (db, settings) = (self.connect().await?, &self.settings);
-            let mut checked = Checked::default();
-            for table in catalog::listed(&db, settings)
-                .await?
-                .iter()
-                .filter(|table| !table.has_index)
-            {
-                let (name, column) = (&table.name, &table.column);
-                checked.warnings.push(format!(
-                    "{name} has no index on {column}, so each change scans it"
-                ));
-            }
-            checked
-                .warnings
-                .extend(catalog::foreign_keys(&db, settings).await?);
+            let mut checked = Checked {
+                warnings: self.warnings(&db).await?,
+                ..Checked::default()
+            };
             if !settings.mapping.exists() {
                 self.draft_mapping(&db).await?;
                 checked.new_mapping = Some(settings.mapping.clone());
@@ -100,7 +90,9 @@ impl Move {
                 .obstacles
                 .extend(catalog::miswatched(&db, settings).await?);
             checked.obstacles.extend(catalog::unseen_standbys(&db).await?);
+            checked.obstacles.extend(catalog::broken_triggers(&db).await?);
             let needs = [
+                timeline::require_functions(&db).await,
                 ids.require_no_fault(),
                 realm::require_grace(&self.get_realm().await?),
                 session.require_ids().await,
@@ -127,6 +119,28 @@ impl Move {
         .await
     }
 
+    /// What the source's catalog warns of.
+    async fn warnings(&self, db: &Client) -> Attempt<Vec<String>> {
+        let tables = catalog::listed(db, &self.settings).await?.into_iter();
+        let mut all: Vec<String> = tables
+            .filter(|table| !table.has_index)
+            .map(|table| {
+                format!(
+                    "{} has no index on {}, so each change scans it",
+                    table.name, table.column
+                )
+            })
+            .collect();
+        all.extend(catalog::foreign_keys(db, &self.settings).await?);
+        all.extend(catalog::clocked(db, &self.settings).await?);
+        all.extend(encoding::narrow(db).await?.map(|name| {
+            format!(
+                "the database's encoding is {name}, so put_back gets `?` for the characters that it lacks"
+            )
+        }));
+        Ok(all)
+    }
+
     /// Guesses what the columns mean, from their names and the first rows.
     async fn draft_mapping(&self, db: &Client) -> Attempt<()> {
         let columns = Columns::read(db, &self.settings).await?;
@@ -134,10 +148,16 @@ impl Move {
         let guess =
             providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::of_mapping)?;
         let mut census = guess.census();
-        let rows = db
-            .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
-            .await
-            .map_err(crate::without_values)?;
+        let rows = match View::new(&columns, Mapping::default(), &self.settings, &rules) {
+            Ok(view) => view.page_rows(db, None).await?.0.read,
+            // A person has to name the ID.
+            Err(_) => {
+                let first = db
+                    .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
+                    .await;
+                first.map_err(crate::without_values)?
+            }
+        };
         for row in &rows {
             // The check that follows names each row that cannot be converted.
             drop(guess.count(&mut census, &view::cells(row)));
@@ -159,7 +179,7 @@ impl Session<'_> {
         let Session { db, view, of } = self;
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
         let mut collisions = Collisions::new().map_err(on_disk)?;
-        let mut comparer = Importer::new(of, None);
+        let (mut comparer, mut remarks) = (Importer::new(of, None), BTreeMap::<_, Finding>::new());
         let estimate = view.estimate(db).await?;
         let mut page = view.page(db, None).await?;
         while !page.users.is_empty() {
@@ -178,6 +198,16 @@ impl Session<'_> {
                     for claim in claims(user) {
                         collisions.add(&claim, id).map_err(on_disk)?;
                     }
+                    for remark in &user.remarks {
+                        let what = format!("{}: {}", remark.field, remark.description);
+                        let is_counted = remarks.len() < KINDS_MAX || remarks.contains_key(&what);
+                        let what = if is_counted {
+                            what
+                        } else {
+                            "other remarks".to_owned()
+                        };
+                        remarks.entry(what).or_default().add(id.clone());
+                    }
                     for form in credentials(user).filter_map(hash_form) {
                         *checked.hash_forms.entry(form).or_default() += 1;
                     }
@@ -187,6 +217,9 @@ impl Session<'_> {
             progress(checked.users, estimate);
             page = next;
         }
+        checked.warnings.extend(remarks.into_iter().map(|(what, found)| {
+            format!("{} × {what} (such as {})", found.count, found.examples.join(", "))
+        }));
         let mut pairs = collisions.pairs().map_err(on_disk)?.peekable();
         while pairs.peek().is_some() {
             let some: Result<Vec<_>, _> = pairs.by_ref().take(view::PAGE as usize / 2).collect();

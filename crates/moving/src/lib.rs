@@ -26,9 +26,12 @@
 
 mod catalog;
 mod check;
+mod encoding;
+mod fence;
 mod force;
 mod ids;
 mod importer;
+mod pooler;
 mod problems;
 mod put_back;
 mod queue;
@@ -49,6 +52,7 @@ use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client};
 use holdfast_sinks::{Error, ErrorKind, Notify, PostgresServer, Trouble};
+use parking_lot::Mutex;
 
 pub use self::check::{Checked, Finding};
 pub use self::force::Forced;
@@ -76,6 +80,8 @@ pub struct Move {
     realm: String,
     call: CallOptions,
     notify: Notify,
+    /// The warning about the fence that still holds.
+    warned: Mutex<Option<String>>,
 }
 
 impl Move {
@@ -96,6 +102,7 @@ impl Move {
             realm,
             call,
             notify,
+            warned: Mutex::default(),
         })
     }
 }
@@ -115,15 +122,25 @@ fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Trouble {
     Error::new(ErrorKind::Conflict, why).hint(hint).into()
 }
 
+/// The SQLSTATE of an error that a user's value may cause in the team's view or function.
+fn state_of_value(error: &tokio_postgres::Error) -> Option<&str> {
+    // Classes of errors, in this order: too many rows, data, limits, PL/pgSQL.
+    let is_of_value = |state: &&str| matches!(state.get(..2), Some("21" | "22" | "54" | "P0"));
+    error
+        .code()
+        .map(tokio_postgres::error::SqlState::code)
+        .filter(is_of_value)
+}
+
 /// The trouble with the team's view or function. Some messages repeat a value, which may be a
 /// secret.
 fn without_values(error: tokio_postgres::Error) -> Trouble {
-    match error.code().map(tokio_postgres::error::SqlState::code) {
-        Some(state) if state.starts_with("22") || state.starts_with("P0") => Error::invalid(format!(
+    match state_of_value(&error) {
+        Some(state) => Error::invalid(format!(
             "a user's value causes the error {state}, which PostgreSQL's log explains"
         ))
         .into(),
-        _ => error.into(),
+        None => error.into(),
     }
 }
 

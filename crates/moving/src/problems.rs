@@ -3,12 +3,15 @@
 use std::time::{Duration, SystemTime};
 
 use holdfast_client::v1;
+use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
+use crate::encoding::Encoding;
 use crate::importer::Results;
-use crate::view::{User, Users};
+use crate::settings::Settings;
+use crate::view::{User, Users, VIEW_FAILS};
 use crate::{Attempt, POLL, refusal};
 
 /// How many problems a report lists. The table has all.
@@ -42,7 +45,7 @@ pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
             (User::Absent, Some(result)) if kind_of(result) == DIFFERS => {
                 (DIFFERS, "the source has no such user".to_owned())
             }
-            (_, Some(result)) if kind_of(result) == DIFFERS => (DIFFERS, fields(result).join(", ")),
+            (_, Some(result)) if kind_of(result) == DIFFERS => (DIFFERS, differing_paths(result)),
             (_, Some(result)) => (kind_of(result), result.message.clone()),
             (User::Present(user), None) if !user.losses.is_empty() => {
                 let losses = user
@@ -90,11 +93,14 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem]) -> A
                ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail, try_time = now(),
                    accepted = p.accepted AND p.detail = excluded.detail";
     let all: Vec<&String> = users.keys().collect();
-    // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
-    let columns = problems
-        .iter()
-        .map(|one| (&one.user_id, &one.kind, one.detail.replace('\0', " ")));
-    let (ids, kinds, details): (Vec<_>, Vec<_>, Vec<_>) = columns.collect();
+    let mut encoding = Encoding::default();
+    let (mut ids, mut kinds, mut details) = (Vec::new(), Vec::new(), Vec::new());
+    for one in problems {
+        ids.push(&one.user_id);
+        kinds.push(&one.kind);
+        // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
+        details.push(encoding.fit(db, &one.detail.replace('\0', " ")).await?);
+    }
     db.execute(sql, &[&all, &ids, &kinds, &details]).await?;
     Ok(())
 }
@@ -119,12 +125,14 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
 }
 
 /// Queues the problems that have waited longest, because a change of another user or of the realm's
-/// rules may have solved them. The other kinds wait for a person.
+/// rules may have solved them. The other kinds wait for a person. So do errors of the view, which
+/// would fill PostgreSQL's log.
 pub(crate) async fn retry(db: &Client) -> Attempt<()> {
     let sql = "INSERT INTO holdfast_move.queue (user_id)
                SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
-               ORDER BY try_time LIMIT 50";
-    Ok(db.batch_execute(sql).await?)
+               AND NOT starts_with(detail, $1) ORDER BY try_time LIMIT 50";
+    db.execute(sql, &[&VIEW_FAILS]).await?;
+    Ok(())
 }
 
 /// Queues all collisions that are not accepted.
@@ -143,6 +151,10 @@ pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<()> {
     Ok(())
 }
 
+/// SQL for whether a problem is accepted, by itself or by the fields `$1` of the settings.
+pub(crate) const IS_ACCEPTED: &str = "(accepted OR kind = 'differs' AND string_to_array(detail, ', ') <@ $1
+    AND (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state))";
+
 /// The problems that are not accepted.
 pub(crate) struct Open {
     pub(crate) count: u64,
@@ -150,10 +162,16 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    pub(crate) async fn read(db: &Client, found_by: Option<SystemTime>) -> Attempt<Self> {
-        let sql = "SELECT user_id, kind, detail, count(*) OVER () FROM holdfast_move.problems
-                   WHERE NOT accepted AND (find_time > $1) IS NOT TRUE ORDER BY user_id LIMIT $2";
-        let rows = db.query(sql, &[&found_by, &SHOWN_MAX]).await?;
+    pub(crate) async fn read(
+        db: &Client,
+        settings: &Settings,
+        found_by: Option<SystemTime>,
+    ) -> Attempt<Self> {
+        let sql = format!(
+            "SELECT user_id, kind, detail, count(*) OVER () FROM holdfast_move.problems
+             WHERE NOT {IS_ACCEPTED} AND (find_time > $2) IS NOT TRUE ORDER BY user_id LIMIT $3"
+        );
+        let rows = db.query(&sql, &[&settings.accept, &found_by, &SHOWN_MAX]).await?;
         let first = rows.iter().map(|row| Problem {
             user_id: row.get(0),
             kind: row.get(1),
@@ -166,18 +184,22 @@ impl Open {
     }
 
     /// Those that are there now, and do not end when `catch_up` has let `run` see all changes.
-    pub(crate) async fn lasting(db: &Client, catch_up: impl AsyncFn() -> Attempt<()>) -> Attempt<Self> {
+    pub(crate) async fn lasting(
+        db: &Client,
+        settings: &Settings,
+        catch_up: impl AsyncFn() -> Attempt<()>,
+    ) -> Attempt<Self> {
         catch_up().await?;
         let now = Some(db.query_one("SELECT now()", &[]).await?.get(0));
         let end = Instant::now() + SETTLING;
-        let mut open = Open::read(db, now).await?;
+        let mut open = Open::read(db, settings, now).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {
             is_last = Instant::now() >= end;
             tokio::time::sleep(4 * POLL).await;
             retry_collisions(db).await?;
             catch_up().await?;
-            open = Open::read(db, now).await?;
+            open = Open::read(db, settings, now).await?;
         }
         Ok(open)
     }

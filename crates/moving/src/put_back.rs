@@ -1,13 +1,21 @@
 //! Calls the team's function that writes an account to the source's tables.
 
 use futures::{TryStreamExt, stream::FuturesOrdered};
+use holdfast_accounts::hash;
 use holdfast_client::v1;
-use holdfast_formats::json::{AccountJson, account_id};
+use holdfast_client::v1::credential::Value;
+use holdfast_formats::json::AccountJson;
+use holdfast_formats::providers::Converted;
 use holdfast_sinks::{Error, Trouble};
+use holdfast_types::Secret;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
 
+use crate::encoding::{Encoding, without_nul};
+use crate::session::Session;
 use crate::settings::Settings;
-use crate::{Attempt, Move, told, without_values};
+use crate::view::User;
+use crate::{Attempt, catalog, refusal, told, without_values};
 
 /// Begins a transaction that passes the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -15,7 +23,20 @@ pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'o
 /// How many accounts the trial before a switch puts back.
 const TRIAL_ACCOUNTS: usize = 20;
 
-pub(crate) struct PutBack(Statement);
+pub(crate) struct PutBack {
+    statement: Statement,
+    encoding: Encoding,
+}
+
+/// One call of the function.
+pub(crate) struct Arguments {
+    id: String,
+    /// As JSON.
+    account: String,
+    fields: Vec<String>,
+    /// What the row has, if the password has not changed.
+    original_hash: Option<Secret<String>>,
+}
 
 impl PutBack {
     pub(crate) async fn prepare(db: &Client, settings: &Settings) -> Attempt<Self> {
@@ -32,41 +53,84 @@ impl PutBack {
             .query_opt(sql, &[&settings.put_back])
             .await?
             .ok_or_else(missing)?;
-        Ok(PutBack(db.prepare(call.get(0)).await?))
+        Ok(PutBack {
+            statement: db.prepare(call.get(0)).await?,
+            encoding: Encoding::default(),
+        })
     }
 
-    /// Calls the function for each change, in order, without waiting in between.
-    pub(crate) async fn call(&self, db: &Client, changes: Vec<v1::AccountChange>) -> Attempt<()> {
-        let calls = changes.into_iter().map(async |change| {
-            let id = account_id(&change.name);
+    /// What the function gets for these changes. The source must be in no transaction.
+    pub(crate) async fn arguments(
+        &mut self,
+        session: &Session<'_>,
+        changes: Vec<v1::AccountChange>,
+    ) -> Attempt<Vec<Arguments>> {
+        let ids = changes.iter().map(|change| session.user_of(change));
+        let rows = session.view.users(session.db, &ids.collect()).await?;
+        let mut all = Vec::new();
+        for change in changes {
+            let id = session.user_of(&change);
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
             let account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
-            let json = serde_json::to_string(&AccountJson::with_secrets(
-                account,
-                change.secrets.unwrap_or_default(),
-            ));
+            let mut secrets = change.secrets.unwrap_or_default();
+            let original_hash = match &rows[&id] {
+                User::Present(row) => keep_original_hash(&mut secrets, row),
+                _ => None,
+            };
+            let json = serde_json::to_string(&AccountJson::with_secrets(account, secrets));
             let json = json.map_err(|why| Error::invalid(format!("the account {id}: {why}")))?;
-            let json = without_nul(&json);
-            let called = db.execute(&self.0, &[&json, &change.fields]).await;
-            called.map(drop).map_err(|error| failed(&id, error))
+            all.push(Arguments {
+                id,
+                account: self.encoding.fit(session.db, &without_nul(&json)).await?,
+                fields: change.fields,
+                original_hash,
+            });
+        }
+        Ok(all)
+    }
+
+    /// Calls the function for each change, in order, without waiting in between.
+    pub(crate) async fn call(&self, db: &Client, all: &[Arguments]) -> Result<(), Failed> {
+        let calls = all.iter().map(async |one| {
+            let called = db.execute(&self.statement, &[&one.account, &one.fields]).await;
+            called.map(drop).map_err(|error| Failed(one.id.clone(), error))
         });
         calls.collect::<FuturesOrdered<_>>().try_collect().await
     }
 }
 
-/// `jsonb` refuses a NUL, so one user's attribute could stop all changes. The comparison names the
-/// account whose NUL was replaced.
-fn without_nul(json: &str) -> String {
-    let parts = json.split(r"\\").map(|part| part.replace(r"\u0000", r"\ufffd"));
-    parts.collect::<Vec<_>>().join(r"\\")
+/// Gives a password that has not changed the text that its row has, and returns that. The old
+/// service may not understand the form in which the account has it.
+fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Option<Secret<String>> {
+    let mut of_row = row.item.secrets.iter().flat_map(|secrets| &secrets.credentials);
+    let converted = of_row.find_map(|one| match &one.value {
+        Some(Value::PasswordHash(password)) => Some(&password.hash),
+        _ => None,
+    })?;
+    let stored = secrets
+        .credentials
+        .iter_mut()
+        .find_map(|one| match &mut one.value {
+            Some(Value::PasswordHash(password)) => Some(&mut password.hash),
+            _ => None,
+        })?;
+    let is_same = stored == converted || stored == hash::unlabelled(converted);
+    let original = row.original_hash.clone().filter(|_| is_same)?;
+    stored.clone_from(&original.0);
+    Some(original)
 }
 
-/// The team can replace the function while `run` waits.
-fn failed(id: &str, error: tokio_postgres::Error) -> Trouble {
-    let why = told(&without_values(error));
-    Trouble::Passing(format!("put_back fails for the account {id}: {why}"))
+/// The account for which the function has failed, and its error.
+pub(crate) struct Failed(String, tokio_postgres::Error);
+
+impl From<Failed> for Trouble {
+    /// The team can replace the function while `run` waits.
+    fn from(Failed(id, error): Failed) -> Self {
+        let why = told(&without_values(error));
+        Trouble::Passing(format!("put_back fails for the account {id}: {why}"))
+    }
 }
 
 /// The names of all fields that an account can bring to the source.
@@ -80,43 +144,71 @@ pub(crate) fn all_fields(change: &v1::AccountChange) -> Vec<String> {
     attributes.chain(fixed.split(' ').map(str::to_owned)).collect()
 }
 
-impl Move {
+impl Session<'_> {
+    /// Fails if the function has just rewritten a password that has not changed.
+    async fn require_original_hash(&self, called: &Arguments) -> Attempt<()> {
+        let Arguments {
+            id, original_hash, ..
+        } = called;
+        if original_hash.is_some()
+            && let User::Present(row) = &self.view.users(self.db, &[id.clone()].into()).await?[id]
+            && row.original_hash != *original_hash
+        {
+            return Err(refusal(
+                format!("put_back changes the hash of the user {id}, whose password is the same"),
+                "it gets such a hash as the row has it, and must leave it so; nothing was changed",
+            ));
+        }
+        Ok(())
+    }
+
     /// Puts some accounts back, and rolls that back. Each has a short transaction of its own,
     /// because the application still writes.
-    pub(crate) async fn try_put_back(&self, db: &Client) -> Attempt<()> {
-        let put_back = PutBack::prepare(db, &self.settings).await?;
-        let mut accounts = self.watch(Some(&[])).await?;
+    pub(crate) async fn try_put_back(&self) -> Attempt<()> {
+        let Session { db, of, .. } = self;
+        let mut put_back = PutBack::prepare(db, &of.settings).await?;
+        let mut accounts = of.watch(Some(&[])).await?;
         let mut message = accounts.next().await?;
         while message.changes.is_empty() && message.complete_time.is_none() {
             message = accounts.next().await?;
         }
-        for mut change in message.changes.into_iter().take(TRIAL_ACCOUNTS) {
-            change.fields = all_fields(&change);
+        message.changes.truncate(TRIAL_ACCOUNTS);
+        for change in &mut message.changes {
+            change.fields = all_fields(change);
+        }
+        for one in Box::pin(put_back.arguments(self, message.changes))
+            .await?
+            .chunks(1)
+        {
             let mut tried = Ok(());
             // A writer may hold the row. The trial then yields, before the writer sees a deadlock.
             for _ in 0..10 {
                 db.batch_execute(&format!("{BEGIN}; SET LOCAL lock_timeout = '300ms'"))
                     .await?;
-                tried = put_back.call(db, vec![change.clone()]).await;
+                tried = put_back.call(db, one).await;
+                let kept = match tried {
+                    Ok(()) => self.require_original_hash(&one[0]).await,
+                    Err(_) => Ok(()),
+                };
                 db.batch_execute("ROLLBACK").await?;
+                kept?;
                 if tried.is_ok() {
                     break;
                 }
             }
-            tried.map_err(|why| {
-                crate::refusal(told(&why), "mend the function or its rights; nothing was changed")
-            })?;
+            match tried {
+                Ok(()) => {}
+                Err(Failed(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                    let writer = catalog::oldest_writer(db, &of.settings).await?;
+                    let why = format!("a long transaction holds the rows of the user {id} ({writer})");
+                    return Err(Trouble::Passing(why));
+                }
+                Err(failed) => {
+                    let hint = "mend the function or its rights; nothing was changed";
+                    return Err(refusal(told(&failed.into()), hint));
+                }
+            }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn only_a_real_nul_is_replaced() {
-        let json = serde_json::to_string("\0 \\u0000 \\\0").unwrap();
-        let text: String = serde_json::from_str(&super::without_nul(&json)).unwrap();
-        assert_eq!(text, "\u{fffd} \\u0000 \\\u{fffd}");
     }
 }

@@ -22,10 +22,45 @@ use crate::queue::Entries;
 use crate::session::{Lock, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
-use crate::{Attempt, Move, once, problems, realm, timeline, told};
+use crate::{Attempt, Move, once, pooler, problems, realm, timeline, told};
 
 /// How often `run` looks at the realm, the view and the fence.
 const INSPECTION: Duration = Duration::from_secs(1);
+/// How often it looks at its connection. That takes a second one.
+const POOLER_INSPECTION: Duration = Duration::from_secs(10);
+
+/// When `run` tests its set-up again.
+struct Inspection {
+    next: Instant,
+    next_of_pooler: Instant,
+}
+
+impl Inspection {
+    fn new() -> Self {
+        Inspection {
+            next: Instant::now(),
+            next_of_pooler: Instant::now() + POOLER_INSPECTION,
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        Instant::now() >= self.next
+    }
+
+    /// Mends the fence. Returns whether the mapping and the realm's rules are still the same. Fails
+    /// if the view or the connection no longer fits.
+    async fn passes(&mut self, session: &Session<'_>, state: &State) -> Attempt<bool> {
+        let Session { db, of, view } = session;
+        if Instant::now() >= self.next_of_pooler {
+            Box::pin(pooler::require_session(db, &of.server)).await?;
+            self.next_of_pooler = Instant::now() + POOLER_INSPECTION;
+        }
+        of.mend_fence(db, state).await?;
+        let reading = of.session(db).await?.view.reading;
+        self.next = Instant::now() + INSPECTION;
+        Ok(reading == view.reading)
+    }
+}
 
 impl Move {
     /// Keeps both sides equal, and carries out switches and returns. `confirm` is the realm's ID,
@@ -55,6 +90,12 @@ impl Move {
             let is_connected =
                 db.batch_execute("ROLLBACK").await.is_ok() && state::note(&db, &why).await.is_ok();
             if let Trouble::Lasting(error) = trouble {
+                // Such a pooler causes errors that do not name it.
+                if let Err(Trouble::Lasting(cause)) =
+                    Box::pin(pooler::require_session(&db, &self.server)).await
+                {
+                    return Err(cause);
+                }
                 return Err(error);
             }
             outage.wait(&why).await;
@@ -105,6 +146,7 @@ impl Move {
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;
                 (self.notify)("Holdfast follows the source");
+                self.mend_fence(db, &state).await?;
                 Box::pin(self.session(db).await?.forward(generation, deletions)).await
             }
             Phase::Opening => {
@@ -113,7 +155,11 @@ impl Move {
                 (self.notify)("Holdfast takes the writes, and the source follows");
                 Ok(())
             }
-            Phase::Switched => Box::pin(self.session(db).await?.backward(&state)).await,
+            Phase::Switched => {
+                // First, because the migration that has removed the fence may also end this command.
+                self.mend_fence(db, &state).await?;
+                Box::pin(self.session(db).await?.backward(&state)).await
+            }
             Phase::Closing if state.is_overdue => {
                 let why = state.lateness();
                 state.give_up(db, why).await
@@ -268,10 +314,5 @@ impl Session<'_> {
                    WHERE reading IS DISTINCT FROM $1";
         self.db.execute(sql, &[&self.view.reading]).await?;
         Ok(())
-    }
-
-    /// Whether the mapping or the realm's rules have changed. Fails if the view no longer fits.
-    async fn is_outdated(&self) -> Attempt<bool> {
-        Ok(self.of.session(self.db).await?.view.reading != self.view.reading)
     }
 }

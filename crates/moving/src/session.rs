@@ -9,7 +9,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::ids::Verdict;
 use crate::view::View;
-use crate::{Attempt, Move, catalog, refusal};
+use crate::{Attempt, Move, catalog, pooler, refusal};
 
 /// A row that a policy hides would look deleted, so that is made an error. Values have one spelling
 /// whatever the server's defaults are. The locks of a vanished command end within half a minute.
@@ -41,6 +41,7 @@ pub(crate) struct Session<'m> {
 impl Move {
     pub(crate) async fn connect(&self) -> Attempt<Client> {
         let db = self.server.connect().await?;
+        Box::pin(pooler::require_session(&db, &self.server)).await?;
         let is_old = "SELECT current_setting('server_version_num')::int < 140000";
         if db.query_one(is_old, &[]).await?.get(0) {
             return Err(Error::invalid("a move needs PostgreSQL 14 or later").into());
@@ -51,6 +52,12 @@ impl Move {
 
     /// Refuses if the triggers queue other IDs than the view has.
     pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
+        let broken = catalog::broken_triggers(db).await?;
+        if !broken.is_empty() {
+            let hint =
+                "name the new column in [tables], run the SQL of `holdfast move setup` again, and verify";
+            return Err(refusal(broken.join("; "), hint));
+        }
         let session = self.unchecked_session(db).await?;
         let verdict = Box::pin(Verdict::of(db, &self.settings, session.view.id_at)).await?;
         verdict.require_no_fault()?;

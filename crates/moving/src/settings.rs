@@ -7,6 +7,14 @@ use std::path::{Path, PathBuf};
 use holdfast_sinks::Error;
 use serde::Deserialize;
 
+/// What `accept` may name, besides attributes. Any other difference may be a lost account, password,
+/// ban, withdrawal or deletion.
+const ACCEPTABLE: &str = "activity create_time display_name labels locale time_zone \
+    consents.history consents.missing consents.origin consents.source consents.text_version consents.time \
+    credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \
+    identifiers.create_time identifiers.login_enabled identifiers.secondary identifiers.spelling \
+    identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time";
+
 /// `docs/moving.md` describes the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -16,6 +24,8 @@ pub(crate) struct Settings {
     pub(crate) put_back: String,
     pub(crate) mapping: PathBuf,
     pub(crate) tables: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(crate) accept: Vec<String>,
     pub(crate) users_per_second_max: Option<NonZeroU32>,
     deletions_per_minute_max: Option<usize>,
     pause_seconds_max: Option<NonZeroU16>,
@@ -40,6 +50,14 @@ impl Settings {
         if settings.tables.is_empty() {
             return Err("[tables] needs each table of the view, with the column of the user's ID".to_owned());
         }
+        let is_acceptable = |field: &&String| {
+            field.starts_with("attributes.") || ACCEPTABLE.split(' ').any(|one| one == *field)
+        };
+        if let Some(field) = settings.accept.iter().find(|field| !is_acceptable(field)) {
+            return Err(format!(
+                "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE}"
+            ));
+        }
         Ok(settings)
     }
 
@@ -63,5 +81,17 @@ mod tests {
             .unwrap();
         assert!(why.starts_with("line 2") && !why.contains("hunter2"), "{why}");
         assert!(Settings::parse("veiw = 'v'").err().unwrap().contains("veiw"));
+    }
+
+    #[test]
+    fn no_lost_login_can_be_accepted_for_all_users() {
+        let with = |field| {
+            let names = "source = ''\nview = ''\nput_back = ''\nmapping = ''\ntables = { users = 'id' }";
+            Settings::parse(&format!("{names}\naccept = ['{field}']"))
+        };
+        assert!(with("credentials.display_name").is_ok());
+        for field in ["credentials", "consents", "the source has no such user"] {
+            assert!(with(field).err().unwrap().contains("cannot be accepted"));
+        }
     }
 }

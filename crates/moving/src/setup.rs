@@ -15,8 +15,11 @@ impl Move {
     pub async fn setup(&self) -> Result<String, Error> {
         once(Box::pin(async {
             let db = self.connect().await?;
-            let mut tables = String::new();
-            for table in catalog::listed(&db, &self.settings).await? {
+            let listed = catalog::listed(&db, &self.settings).await?;
+            let names: Vec<&String> = listed.iter().map(|table| &table.name).collect();
+            let lock = "SELECT format(E'CALL holdfast_move.lock_all(%L, %L, 60);\\n', $1::text[], 'SHARE ROW EXCLUSIVE')";
+            let mut tables: String = db.query_one(lock, &[&names]).await?.get(0);
+            for table in &listed {
                 let call = "SELECT format(E'CALL holdfast_move.watch(%L, %L, %L);\\n', $1::text, $2::text, session_user)";
                 tables.push_str(db.query_one(call, &[&table.name, &table.column]).await?.get(0));
             }

@@ -67,8 +67,40 @@ BEGIN
     RAISE 'the move to Holdfast would miss a TRUNCATE; use DELETE' USING ERRCODE = 'HF002';
 END $$;
 
+-- Locks tables for a change of their triggers. A writer that holds one of them may wait for another.
+-- So an attempt gives all back before that writer would see a deadlock, and the next one begins with
+-- the table that it has waited for.
+CREATE OR REPLACE PROCEDURE holdfast_move.lock_all(tables regclass[], lock_mode text, attempts int)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
+DECLARE
+    one regclass;
+    patience interval := least('300ms', current_setting('deadlock_timeout')::interval / 2);
+    deadline timestamptz;
+BEGIN
+    -- This lock waits until autovacuum yields, and holds up no writer.
+    FOREACH one IN ARRAY tables LOOP
+        EXECUTE format('LOCK %s IN SHARE UPDATE EXCLUSIVE MODE', one);
+    END LOOP;
+    FOR attempt IN 1..attempts LOOP
+        deadline := clock_timestamp() + patience;
+        BEGIN
+            FOREACH one IN ARRAY tables LOOP
+                PERFORM set_config('lock_timeout', greatest(
+                    1, 1000 * extract(epoch FROM deadline - clock_timestamp()))::int::text, true);
+                EXECUTE format('LOCK %s IN %s MODE', one, lock_mode);
+            END LOOP;
+            RETURN;
+        EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+            tables := one || array_remove(tables, one);
+            PERFORM pg_sleep(0.2) WHERE attempt < attempts;
+        END;
+    END LOOP;
+    RAISE 'a long transaction holds the table %', one
+    USING ERRCODE = 'lock_not_available', HINT = 'Nothing was changed. Try again when it has ended.';
+END $$;
+
 CREATE OR REPLACE FUNCTION holdfast_move.set_fence(is_up boolean) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '300ms' AS $$
 DECLARE
     one regclass;
     tables regclass[] := ARRAY(
@@ -76,12 +108,7 @@ DECLARE
         WHERE tgname = 'holdfast_fence' AND tgenabled <> CASE WHEN is_up THEN 'A' ELSE 'D' END::"char"
         ORDER BY tgrelid);
 BEGIN
-    -- This lock waits until autovacuum yields, and holds up no writer.
-    FOREACH one IN ARRAY tables LOOP
-        EXECUTE format('LOCK %s IN SHARE UPDATE EXCLUSIVE MODE', one);
-    END LOOP;
-    -- The next one waits for open writers. It gives up before one of them would see a deadlock.
-    SET LOCAL lock_timeout = '300ms';
+    CALL holdfast_move.lock_all(tables, 'SHARE ROW EXCLUSIVE', 3);
     FOREACH one IN ARRAY tables LOOP
         EXECUTE format('ALTER TABLE %s %s TRIGGER holdfast_fence', one,
                        CASE WHEN is_up THEN 'ENABLE ALWAYS' ELSE 'DISABLE' END);
@@ -93,7 +120,9 @@ CREATE OR REPLACE FUNCTION holdfast_move.remove(keeps_fence boolean) RETURNS voi
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
 DECLARE
     one regprocedure;
+    tables regclass[] := ARRAY(SELECT tgrelid FROM pg_trigger WHERE tgname = 'holdfast_truncate' ORDER BY tgrelid);
 BEGIN
+    CALL holdfast_move.lock_all(tables, 'ACCESS EXCLUSIVE', 20);
     FOR one IN SELECT oid FROM pg_proc
                WHERE pronamespace = 'holdfast_move'::regnamespace AND NOT (keeps_fence AND proname = 'fence') LOOP
         EXECUTE format('DROP ROUTINE %s CASCADE', one);

@@ -5,7 +5,10 @@ use serde::{Deserialize, Serialize};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use crate::encoding::Encoding;
 use crate::{Attempt, refusal};
+
+pub(crate) const HELD_UP: &str = "a long transaction on the tables holds up the fence";
 
 /// Which side takes the writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +34,7 @@ impl Phase {
         format!("{self:?}").to_lowercase()
     }
 
-    fn has_fence(self) -> bool {
+    pub(crate) fn has_fence(self) -> bool {
         !matches!(self, Phase::Mirroring | Phase::Forced)
     }
 }
@@ -102,9 +105,9 @@ impl State {
             )
             .await;
         match entered {
-            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Err(Trouble::Passing(
-                "a long transaction on the tables holds up the fence".to_owned(),
-            )),
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                Err(Trouble::Passing(HELD_UP.to_owned()))
+            }
             Ok(0) => Err(Trouble::Passing(
                 "another command has changed the phase".to_owned(),
             )),
@@ -132,6 +135,7 @@ impl State {
 /// Stores what `status` shows as the last trouble.
 pub(crate) async fn note(db: &Client, text: &str) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
-    db.execute(sql, &[&text]).await?;
+    db.execute(sql, &[&Encoding::default().fit(db, text).await?])
+        .await?;
     Ok(())
 }

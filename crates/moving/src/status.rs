@@ -6,7 +6,7 @@ use holdfast_client::v1;
 use holdfast_sinks::Error;
 use serde::Serialize;
 
-use crate::problems::{Open, Problem};
+use crate::problems::{IS_ACCEPTED, Open, Problem};
 use crate::session::{Session, is_running};
 use crate::state::{Phase, State};
 use crate::{Attempt, Move, catalog, once, realm, timeline, told};
@@ -21,6 +21,8 @@ pub struct Status {
     pub phase: Phase,
     /// Whether the source refuses writes despite the phase, because a standby has taken over.
     pub awaits_run: bool,
+    /// Whether the fence is not as the phase says. Then both sides take writes, or neither does.
+    pub has_wrong_fence: bool,
     /// Whether `run` is connected to the source.
     pub running: bool,
     /// Users that the copy has passed.
@@ -70,17 +72,24 @@ impl Move {
                 }
             };
             let mut obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![told(&trouble)]);
+            // This fails if a table is gone, which is an obstacle already.
+            let fence_fault = self.fence_fault(&db, &state).await.unwrap_or_else(|trouble| {
+                obstacles.extend(Some(told(&trouble)).filter(|why| !obstacles.contains(why)));
+                None
+            });
+            obstacles.splice(..0, fence_fault.clone());
             let awaits_run = timeline::refuses_writes(&db).await?;
             obstacles.extend(awaits_run.then(|| timeline::REFUSES.to_owned()));
-            let sql = "SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
-                              (SELECT count(*) FROM holdfast_move.problems WHERE accepted)
-                       FROM holdfast_move.queue";
-            let counts = db.query_one(sql, &[]).await?;
-            let open = Open::read(&db, None).await?;
+            let sql = format!("SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
+                              (SELECT count(*) FROM holdfast_move.problems WHERE {IS_ACCEPTED})
+                       FROM holdfast_move.queue");
+            let counts = db.query_one(&sql, &[&self.settings.accept]).await?;
+            let open = Open::read(&db, &self.settings, None).await?;
             let rate = state.copied_per_second.filter(|_| users > state.copied);
             Ok(Status {
                 phase: state.phase,
                 awaits_run,
+                has_wrong_fence: fence_fault.is_some(),
                 running: is_running(&db).await?,
                 copied: state.copied,
                 users,

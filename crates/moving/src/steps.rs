@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use crate::session::{Lock, require_run};
-use crate::state::{Phase, State};
+use crate::state::{HELD_UP, Phase, State};
 use crate::status::POSITION_LOST;
-use crate::{Attempt, Move, POLL, once, problems, realm, refusal};
+use crate::{Attempt, Move, POLL, catalog, once, problems, realm, refusal};
 
 impl Move {
     /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
@@ -30,7 +30,7 @@ impl Move {
                     if !obstacles.is_empty() {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));
                     }
-                    self.try_put_back(&db).await?;
+                    Box::pin(session.try_put_back()).await?;
                     session.lasting_problems().await?.require_none()?;
                     Phase::Fenced
                 }
@@ -101,6 +101,9 @@ impl Move {
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
                     db.batch_execute("SELECT holdfast_move.set_fence(true)").await?;
+                    if let Some(fault) = self.fence_fault(&db, &state).await? {
+                        return Err(refusal(fault, "the move is not over"));
+                    }
                     Box::pin(self.drain(&db, &state)).await?;
                     let request = v1::SetMirrorRequest {
                         name: realm.name,
@@ -169,6 +172,10 @@ impl Move {
                 Err(Trouble::Passing(_))
                     if first.elapsed().as_secs_f64() < seconds_max
                         && State::read(db).await?.epoch == state.epoch => {}
+                Err(Trouble::Passing(why)) if why == HELD_UP => {
+                    let writer = catalog::oldest_writer(db, &self.settings).await?;
+                    return Err(Trouble::Passing(format!("{why} ({writer})")));
+                }
                 entered => return entered.map(|()| began.elapsed()),
             }
             tokio::time::sleep(10 * POLL).await;
@@ -184,7 +191,12 @@ impl Move {
         loop {
             let state = State::read(db).await?;
             match state.phase {
-                phase if phase == goal => return Ok(began.elapsed()),
+                phase if phase == goal => match self.fence_fault(db, &state).await? {
+                    None => return Ok(began.elapsed()),
+                    // `run` looks at the fence every second.
+                    Some(_) if began.elapsed() < Duration::from_secs(10) => {}
+                    Some(fault) => return Err(refusal(fault, "see `holdfast move status`")),
+                },
                 Phase::Mirroring | Phase::Switched => {
                     let why = state.note.unwrap_or_else(|| "the step was given up".to_owned());
                     return Err(refusal(why, "the same side as before takes the writes"));

@@ -6,10 +6,24 @@
 
 use tokio_postgres::Client;
 
-use crate::Attempt;
+use crate::{Attempt, refusal, told};
 
 pub(crate) const REFUSES: &str =
     "after a failover, the source refuses writes until `holdfast move run` reaches both sides";
+
+/// Fails if the server does not tell its place in its log. Each write would then fail.
+pub(crate) async fn require_functions(db: &Client) -> Attempt<()> {
+    let sql = "SELECT pg_walfile_name(pg_current_wal_lsn()), pg_current_wal_flush_lsn()";
+    db.batch_execute(sql).await.map_err(|error| {
+        refusal(
+            format!(
+                "the triggers and the switch need the server's place in its log ({})",
+                told(&error.into())
+            ),
+            "a managed service may need a grant, or wal_level = logical",
+        )
+    })
+}
 
 /// Allows writes on this timeline whenever the fence is down. The realm must be closed.
 pub(crate) async fn admit(db: &Client) -> Attempt<()> {

@@ -173,7 +173,10 @@ impl Session<'_> {
 
     /// The open problems that no change on its way solves.
     pub(crate) async fn lasting_problems(&self) -> Attempt<Open> {
-        Box::pin(Open::lasting(self.db, async || self.catch_up().await)).await
+        Box::pin(Open::lasting(self.db, &self.of.settings, async || {
+            self.catch_up().await
+        }))
+        .await
     }
 
     /// Returns the number of users, and of those that it has queued.

@@ -5,16 +5,28 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_formats::providers::{self, Converted, Mapping};
-use holdfast_sinks::Error;
+use holdfast_sinks::{Error, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Row};
 
 use crate::settings::Settings;
-use crate::{Attempt, without_values};
+use crate::{Attempt, state_of_value, without_values};
 
 /// How many users are read at once. The command holds a few such pages.
 pub(crate) const PAGE: u32 = 2_000;
+
+/// Begins the description of a user whose value causes an error in the view.
+pub(crate) const VIEW_FAILS: &str = "the view fails for this user";
+/// If the view fails for this many first users, the fault is not in their values.
+const CONTROLS: u32 = 20;
+
+/// The rows that could be read, and the SQLSTATE of each other user.
+#[derive(Default)]
+pub(crate) struct Rows {
+    pub(crate) read: Vec<Row>,
+    failed: Vec<(String, String)>,
+}
 
 /// What the source has for one ID.
 pub(crate) enum User {
@@ -57,6 +69,17 @@ fn quoted(name: &str) -> String {
 pub(crate) fn of_mapping(error: holdfast_formats::Error) -> Error {
     let usual = "edit the mapping file, or let `holdfast move check` write it if there is none";
     Error::invalid(error.message).hint(error.hint.as_deref().unwrap_or(usual))
+}
+
+/// The trouble with a query for nothing but IDs.
+fn in_condition(error: tokio_postgres::Error) -> Trouble {
+    let is_of_value = state_of_value(&error).is_some();
+    match without_values(error) {
+        Trouble::Lasting(error) if is_of_value => error
+            .hint("it arises in the view's WHERE or a join, which names no user; make the condition a column")
+            .into(),
+        trouble => trouble,
+    }
 }
 
 pub(crate) fn cells(row: &Row) -> Vec<Option<&str>> {
@@ -108,6 +131,15 @@ impl View {
     pub(crate) async fn open(db: &Client, settings: &Settings, rules: &v1::RealmConfig) -> Attempt<Self> {
         let columns = Columns::read(db, settings).await?;
         let mapping = Mapping::load(&settings.mapping).map_err(of_mapping)?;
+        Self::new(&columns, mapping, settings, rules)
+    }
+
+    pub(crate) fn new(
+        columns: &Columns,
+        mapping: Mapping,
+        settings: &Settings,
+        rules: &v1::RealmConfig,
+    ) -> Attempt<Self> {
         let converter = providers::View::new(&mapping, &columns.names, rules).map_err(of_mapping)?;
         let id_at = converter
             .id_column()
@@ -132,7 +164,7 @@ impl View {
             select: columns.select(),
             mapping,
             converter,
-            name: columns.view,
+            name: columns.view.clone(),
             id_at,
             id,
             id_type,
@@ -147,26 +179,61 @@ impl View {
     }
 
     pub(crate) async fn page(&self, db: &Client, after: Option<&str>) -> Attempt<Page> {
-        let View {
-            select,
-            id,
-            id_type,
-            page,
-            ..
-        } = self;
-        // With ties, a repeated ID is noticed at the end of a page too.
-        let sql = format!(
-            "{select} WHERE {id} IS NOT NULL AND ($1::text IS NULL OR {id} > $1::text::{id_type})
-             ORDER BY v.{id} FETCH FIRST {page} ROWS WITH TIES"
-        );
-        let rows = db.query(&sql, &[&after]).await.map_err(without_values)?;
+        let (rows, last) = self.page_rows(db, after).await?;
         Ok(Page {
-            last: rows
-                .last()
-                .filter(|_| rows.len() >= *page as usize)
-                .map(|row| row.get(self.id_at)),
+            last,
             users: self.converted(rows).await,
         })
+    }
+
+    /// The rows of a page, and [`Page::last`].
+    pub(crate) async fn page_rows(
+        &self,
+        db: &Client,
+        after: Option<&str>,
+    ) -> Attempt<(Rows, Option<String>)> {
+        let last = |rows: &[Row], at| {
+            rows.last()
+                .filter(|_| rows.len() >= self.page as usize)
+                .map(|row| row.get(at))
+        };
+        match db.query(&self.first(&self.select, self.page), &[&after]).await {
+            Ok(read) => {
+                let last = last(&read, self.id_at);
+                Ok((
+                    Rows {
+                        read,
+                        ..Rows::default()
+                    },
+                    last,
+                ))
+            }
+            Err(error) if state_of_value(&error).is_some() => {
+                let ids = db
+                    .query(&self.first(&self.select_id(), self.page), &[&after])
+                    .await;
+                let ids = ids.map_err(in_condition)?;
+                let rows = self
+                    .rows(db, &self.select, &ids.iter().map(|row| row.get(0)).collect())
+                    .await?;
+                Ok((rows, last(&ids, 0)))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn select_id(&self) -> String {
+        format!("SELECT {}::text FROM {} v", self.id, self.name)
+    }
+
+    /// A query for so many users after the ID `$1`. With ties, a repeated ID is noticed at the end
+    /// of a page too.
+    fn first(&self, select: &str, count: u32) -> String {
+        let View { id, id_type, .. } = self;
+        format!(
+            "{select} WHERE {id} IS NOT NULL AND ($1::text IS NULL OR {id} > $1::text::{id_type})
+             ORDER BY v.{id} FETCH FIRST {count} ROWS WITH TIES"
+        )
     }
 
     /// The next page, at the pace of the settings. It is empty after the last.
@@ -189,9 +256,10 @@ impl View {
 
     /// Those of the IDs that have no row.
     pub(crate) async fn lacking(&self, db: &Client, mut ids: BTreeSet<String>) -> Attempt<BTreeSet<String>> {
-        let select = format!("SELECT {}::text FROM {}", self.id, self.name);
-        for row in self.rows(db, &select, &ids).await? {
-            ids.remove(row.get::<_, &str>(0));
+        let rows = self.rows(db, &self.select_id(), &ids).await?;
+        let read = rows.read.iter().map(|row| row.get(0));
+        for id in read.chain(rows.failed.iter().map(|(id, _)| id.as_str())) {
+            ids.remove::<str>(id);
         }
         Ok(ids)
     }
@@ -214,21 +282,58 @@ impl View {
         }
     }
 
-    async fn rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> Attempt<Vec<Row>> {
+    /// If a value causes an error, halves the IDs until it has found its user.
+    async fn rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> Attempt<Rows> {
         let ids: Vec<&String> = ids.iter().filter(|id| self.can_have(id)).collect();
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
         let sql = format!(
             "{select} WHERE {} = ANY ($1::text[]::{}[])",
             self.id, self.id_type
         );
-        db.query(&sql, &[&ids]).await.map_err(without_values)
+        let (mut rows, mut waiting) = (Rows::default(), vec![&ids[..]]);
+        while let Some(some) = waiting.pop().filter(|some| !some.is_empty()) {
+            let error = match db.query(&sql, &[&some]).await {
+                Ok(read) => {
+                    rows.read.extend(read);
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let Some(state) = state_of_value(&error) else {
+                return Err(error.into());
+            };
+            if some.len() == ids.len() && !self.reads_any(db, &sql).await? {
+                return Err(without_values(error));
+            }
+            match some {
+                [id] => rows.failed.push(((*id).clone(), state.to_owned())),
+                _ => waiting.extend(some.chunks(some.len().div_ceil(2))),
+            }
+        }
+        Ok(rows)
     }
 
-    async fn converted(&self, rows: Vec<Row>) -> Users {
-        let mut users = Users::new();
-        for (number, row) in rows.into_iter().enumerate() {
+    /// Whether a query for IDs works for one of the first users. A view that fails for all must not
+    /// bar their accounts.
+    async fn reads_any(&self, db: &Client, sql: &str) -> Attempt<bool> {
+        let ids = db
+            .query(&self.first(&self.select_id(), CONTROLS), &[&None::<&str>])
+            .await;
+        for id in ids.map_err(in_condition)? {
+            match db.query(sql, &[&[id.get::<_, &str>(0)].as_slice()]).await {
+                Err(error) if state_of_value(&error).is_some() => {}
+                read => return Ok(read.map(|_| true)?),
+            }
+        }
+        Ok(false)
+    }
+
+    async fn converted(&self, rows: Rows) -> Users {
+        let failed = rows.failed.into_iter().map(|(id, state)| {
+            let why = format!("{VIEW_FAILS} with the error {state}, which PostgreSQL's log explains");
+            (id, User::Unreadable(why))
+        });
+        let mut users: Users = failed.collect();
+        for (number, row) in rows.read.into_iter().enumerate() {
             let id: String = row.get(self.id_at);
             let user = match self.converter.convert(&cells(&row)) {
                 _ if users.contains_key(&id) => {

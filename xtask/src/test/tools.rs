@@ -32,6 +32,7 @@ static TOOLS: &[Tool] = &[
     ("e2e image", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
     ("clients e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
     ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
+    ("e2e", Debian("pgbouncer"), "type pgbouncer || ls /usr/sbin/pgbouncer"),
     ("e2e", Debian("openssl"), "type openssl"),
     ("e2e", Debian("prometheus"), "type promtool"),
     ("clients e2e", Debian("chromium chromium-driver"), "type chromium chromedriver"),

@@ -11,9 +11,8 @@ use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_formats::json::{account_id, time_text};
 use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
 use holdfast_wire::convert::changes;
-use tokio::time::Instant;
 
-use super::INSPECTION;
+use super::Inspection;
 use crate::importer::Importer;
 use crate::problems::{self, Open};
 use crate::put_back::{self, PutBack};
@@ -71,7 +70,7 @@ impl Session<'_> {
 
     async fn follow(&self, first: &State, acknowledger: &Acknowledger) -> Attempt<()> {
         let Session { db, of, .. } = self;
-        let put_back = PutBack::prepare(db, &of.settings).await?;
+        let mut put_back = PutBack::prepare(db, &of.settings).await?;
         let mut comparer = Importer::new(of, None);
         let goal = match first.phase {
             Phase::Closing => Some(of.end_of_feed().await?.cursor),
@@ -85,21 +84,14 @@ impl Session<'_> {
             None => stream::pending().boxed_local(),
         };
         let mut feed = feed.ready_chunks(MESSAGES_MAX);
-        let mut inspection = Instant::now();
+        let mut inspection = Inspection::new();
         loop {
             let state = State::read(db).await?;
             if state.epoch != first.epoch || state.is_overdue {
                 return Ok(());
             }
-            if Instant::now() >= inspection {
-                // An operator may have disabled the fence. The lock keeps the phase as it is.
-                let sql = "SELECT holdfast_move.set_fence(true)
-                           FROM (SELECT FROM holdfast_move.state WHERE epoch = $1 FOR UPDATE) s";
-                db.execute(sql, &[&state.epoch]).await?;
-                if self.is_outdated().await? {
-                    return Ok(());
-                }
-                inspection = Instant::now() + INSPECTION;
+            if inspection.is_due() && !Box::pin(inspection.passes(self, &state)).await? {
+                return Ok(());
             }
             let entries = self.entries().await?;
             self.compare(&mut comparer, &(&entries.changed | &entries.doubted))
@@ -124,14 +116,14 @@ impl Session<'_> {
                     (all.cursor, all.complete_time) = (message.cursor, message.complete_time);
                 }
                 Box::pin(self.keep_differing(&mut comparer, &mut all.changes)).await?;
-                self.commit(&put_back, &state, all, acknowledger).await?;
+                self.commit(&mut put_back, &state, all, acknowledger).await?;
             }
         }
     }
 
     async fn commit(
         &self,
-        put_back: &PutBack,
+        put_back: &mut PutBack,
         state: &State,
         message: v1::WatchAccountsResponse,
         acknowledger: &Acknowledger,
@@ -143,13 +135,14 @@ impl Session<'_> {
             .iter()
             .map(|change| self.user_of(change))
             .collect();
+        let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
                    WHERE epoch = $1";
         if db.execute(sql, &[&state.epoch, &cursor, &time]).await? == 0 {
             return Ok(db.batch_execute("ROLLBACK").await?);
         }
-        put_back.call(db, message.changes).await?;
+        put_back.call(db, &calls).await?;
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
         db.batch_execute("COMMIT").await?;
@@ -159,7 +152,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn user_of(&self, change: &v1::AccountChange) -> String {
+    pub(crate) fn user_of(&self, change: &v1::AccountChange) -> String {
         self.view.spelled(&account_id(&change.name))
     }
 
@@ -206,7 +199,7 @@ impl Session<'_> {
 
     /// The realm is closed, and the source has all its changes. Lifts the fence, or gives up.
     async fn hand_back(&self, mut state: State) -> Attempt<()> {
-        if let Err(trouble) = Open::read(self.db, None).await?.require_none() {
+        if let Err(trouble) = Open::read(self.db, &self.of.settings, None).await?.require_none() {
             return state.give_up(self.db, told(&trouble)).await;
         }
         // The accepted losses take effect now, and not at some later change of their users.

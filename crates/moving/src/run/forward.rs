@@ -11,7 +11,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::{account_id, kind_name, time_text};
 use tokio::time::Instant;
 
-use super::INSPECTION;
+use super::Inspection;
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, Open, Problem};
 use crate::queue;
@@ -50,7 +50,7 @@ impl Session<'_> {
             began: Instant::now(),
             copied: 0,
         };
-        let mut inspection = Instant::now();
+        let mut inspection = Inspection::new();
         loop {
             let state = State::read(self.db).await?;
             match state.phase {
@@ -58,14 +58,13 @@ impl Session<'_> {
                 Phase::Fenced => return Box::pin(forward.hand_over(state)).await,
                 _ => return Ok(()),
             }
-            if Instant::now() >= inspection {
+            if inspection.is_due() {
                 let realm = self.of.own_realm(&state).await?;
-                if realm::is_switched(&realm) || self.is_outdated().await? {
+                if realm::is_switched(&realm) || !Box::pin(inspection.passes(self, &state)).await? {
                     return Ok(());
                 }
                 realm::require_grace(&realm)?;
                 problems::retry(self.db).await?;
-                inspection = Instant::now() + INSPECTION;
             }
             if !Box::pin(forward.round(&state)).await? {
                 tokio::time::sleep(POLL).await;
@@ -276,7 +275,7 @@ impl Forward<'_> {
             .obstacles(&state, &of.own_realm(&state).await?)
             .await?;
         obstacles.extend(
-            Open::read(db, None)
+            Open::read(db, &of.settings, None)
                 .await?
                 .require_none()
                 .err()

@@ -56,6 +56,8 @@ pub(super) fn checked(checked: &Checked) -> String {
 pub(super) fn status(status: &Status) -> String {
     let writer = match status.phase {
         _ if status.awaits_run => "the source refuses writes",
+        Phase::Mirroring | Phase::Forced if status.has_wrong_fence => "neither side takes writes",
+        _ if status.has_wrong_fence => "both sides take writes",
         Phase::Mirroring | Phase::Forced => "the source takes the writes",
         Phase::Switched => "Holdfast takes the writes",
         Phase::Fenced | Phase::Opening | Phase::Closing => "writes are paused",
@@ -108,7 +110,7 @@ fn problems(first: &[Problem], count: u64) -> String {
     let rows = first.iter().map(|one| {
         let advice = match one.kind.as_str() {
             "collision" => "change one of the two users",
-            "differs" => "find the cause, such as the view or put_back, then verify --repair",
+            "differs" => "find the cause, such as the view or put_back, then verify --repair or accept it",
             _ => "mend the row, the view or the mapping",
         };
         [&one.user_id, &one.kind, &one.detail, advice]

@@ -1,0 +1,65 @@
+//! Makes a text fit the source's encoding.
+//!
+//! PostgreSQL refuses a whole argument because of one character, so one user's name could stop all
+//! changes. The comparison names the accounts whose characters were replaced.
+
+use std::collections::HashMap;
+
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use crate::Attempt;
+
+/// Whether the source has a character, for each one that it was asked about.
+#[derive(Default)]
+pub(crate) struct Encoding(HashMap<char, bool>);
+
+/// The name of the source's encoding, unless that has all characters.
+pub(crate) async fn narrow(db: &Client) -> Attempt<Option<String>> {
+    let name: String = db.query_one("SHOW server_encoding", &[]).await?.get(0);
+    Ok((!["UTF8", "SQL_ASCII"].contains(&name.as_str())).then_some(name))
+}
+
+impl Encoding {
+    /// Replaces what the source would refuse. It may answer with errors, so it must be in no
+    /// transaction.
+    pub(crate) async fn fit(&mut self, db: &Client, text: &str) -> Attempt<String> {
+        let mut fitting = String::with_capacity(text.len());
+        for one in text.chars() {
+            fitting.push(if one.is_ascii() || self.has(db, one).await? {
+                one
+            } else {
+                '?'
+            });
+        }
+        Ok(fitting)
+    }
+
+    async fn has(&mut self, db: &Client, one: char) -> Attempt<bool> {
+        if let Some(known) = self.0.get(&one) {
+            return Ok(*known);
+        }
+        let has = match db.execute("SELECT $1::text", &[&one.to_string()]).await {
+            Err(error) if error.code() == Some(&SqlState::UNTRANSLATABLE_CHARACTER) => false,
+            answer => answer.map(|_| true)?,
+        };
+        self.0.insert(one, has);
+        Ok(has)
+    }
+}
+
+/// `jsonb` refuses a NUL in any encoding.
+pub(crate) fn without_nul(json: &str) -> String {
+    let parts = json.split(r"\\").map(|part| part.replace(r"\u0000", "\u{fffd}"));
+    parts.collect::<Vec<_>>().join(r"\\")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_real_nul_is_replaced() {
+        let json = serde_json::to_string("\0 \\u0000 \\\0").unwrap();
+        let text: String = serde_json::from_str(&super::without_nul(&json)).unwrap();
+        assert_eq!(text, "\u{fffd} \\u0000 \\\u{fffd}");
+    }
+}

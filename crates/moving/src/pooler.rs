@@ -1,0 +1,52 @@
+//! Refuses a pooler that shares the server's sessions among its clients.
+//!
+//! The settings and the locks of a command belong to its session. Through such a pooler, they would
+//! reach the application, and stay after the command has ended. So this asks only simple queries
+//! that leave nothing behind.
+
+use std::time::Duration;
+
+use holdfast_sinks::{Error, PostgresServer};
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use crate::Attempt;
+
+/// In a busy pool, a client may get the same session again by chance.
+const ROUNDS: usize = 5;
+/// How long a second connection may take.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Fails if `db` changes its session, or if another connection gets that session, too.
+pub(crate) async fn require_session(db: &Client, server: &PostgresServer) -> Attempt<()> {
+    let own = process(db).await?;
+    // A limit may allow no second connection. A pooler that shares sessions would have a free one.
+    let mut other = tokio::time::timeout(PATIENCE, server.connect())
+        .await
+        .ok()
+        .and_then(Result::ok);
+    for _ in 0..ROUNDS {
+        // Twice, because two sessions may be handed out in turn.
+        let mut is_shared = process(db).await? != own || process(db).await? != own;
+        if let Some(client) = other.take()
+            && let Ok(Ok(found)) = tokio::time::timeout(PATIENCE, process(&client)).await
+        {
+            is_shared |= found == own;
+            other = Some(client);
+        }
+        if is_shared {
+            let why = "`source` is a pooler that shares sessions, such as PgBouncer in transaction mode";
+            let hint = "connect to PostgreSQL directly, or to a pool in session mode";
+            return Err(Error::invalid(why).hint(hint).into());
+        }
+    }
+    Ok(())
+}
+
+/// The ID of the server's process.
+async fn process(db: &Client) -> Attempt<Option<String>> {
+    let messages = db.simple_query("SELECT pg_backend_pid()").await?;
+    Ok(messages.iter().find_map(|message| match message {
+        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+        _ => None,
+    }))
+}
