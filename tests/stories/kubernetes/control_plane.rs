@@ -263,9 +263,10 @@ async fn no_rollback_founds_a_cluster() {
     );
     let claims = "pvc/data-holdfast-a-10 pvc/data-holdfast-b-20 pvc/data-holdfast-c-30";
     let claimed = format!("kubectl wait --for=create --timeout=2m {claims}");
+    let no_job = "kubectl delete job holdfast-init";
     let pruning = format!("{rollback} --history-max=2");
     for steps in [
-        &[install, &claimed, "kubectl delete job holdfast-init", rollback][..],
+        &[install, &claimed, no_job, rollback][..],
         &[upgrade, rollback],
         &[upgrade, &pruning],
     ] {
@@ -286,19 +287,8 @@ async fn no_rollback_founds_a_cluster() {
     // A controller that lags behind would make the claims of a deleted StatefulSet again.
     let (stop, start) = ("stop controller", "start controller");
     let anew = [stop, uninstall, &unprotect, clear, start, install, &claimed];
-    let log = after(
-        &[
-            &anew[..],
-            &[
-                failing,
-                failing,
-                failing,
-                "kubectl delete job holdfast-init",
-                rollback,
-            ],
-        ]
-        .concat(),
-    );
+    let pruned = [failing, failing, failing, no_job, rollback];
+    let log = after(&[&anew[..], &pruned].concat());
     assert!(log.contains("not the first installation"), "{log}");
     // The nodes are still empty, and a new release without claims founds again.
     let log = after(&anew);
