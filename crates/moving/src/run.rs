@@ -156,7 +156,8 @@ impl Move {
                 Ok(())
             }
             Phase::Switched => {
-                // First, because the migration that has removed the fence may also end this command.
+                // First, because the migration that has removed the fence may also end this
+                // command.
                 self.mend_fence(db, &state).await?;
                 Box::pin(self.session(db).await?.backward(&state)).await
             }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use holdfast_sinks::Error;
 use serde::Deserialize;
 
-/// What `accept` may name, besides attributes. Any other difference may be a lost account, password,
-/// ban, withdrawal or deletion.
+/// What `accept` may name, besides attributes. Any other difference may be a lost account,
+/// password, ban, withdrawal or deletion.
 const ACCEPTABLE: &str = "activity create_time display_name labels locale time_zone \
     consents.history consents.missing consents.origin consents.source consents.text_version consents.time \
     credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \

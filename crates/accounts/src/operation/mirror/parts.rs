@@ -11,8 +11,8 @@ use crate::secrets::has_same_secrets;
 /// A part's name, and whether two entries differ in it.
 type Part<T> = (&'static str, fn(&T, &T) -> bool);
 
-/// The differing `parts` of the entries that `is_same` pairs. Of the others, `lost` names those that
-/// the source lacks. Those that only it has are `kept`: they may have been revoked.
+/// The differing `parts` of the entries that `is_same` pairs. Of the others, `lost` names those
+/// that the source lacks. Those that only it has are `kept`: they may have been revoked.
 fn of_list<T>(
     [stored, source]: [&[T]; 2],
     is_same: fn(&T, &T) -> bool,

@@ -1,8 +1,8 @@
 //! Makes expired items go as fast as new ones come.
 //!
 //! Bulk work gets only what requests can spare. That is too little for expiry on a busy node, whose
-//! disk would fill up. So each item that clients write owes the removal of two. While usual steps do
-//! not pay that debt, steps are urgent, and slow those clients down.
+//! disk would fill up. So each item that clients write owes the removal of two. While usual steps
+//! do not pay that debt, steps are urgent, and slow those clients down.
 
 use super::{ENTRIES_MAX, TOGETHER};
 
