@@ -2205,7 +2205,7 @@ type CompleteLoginRequest struct {
 	//	*CompleteLoginRequest_Totp
 	Used isCompleteLoginRequest_Used `protobuf_oneof:"used"`
 	// The password that a successful login has checked. It can be set together with a second factor.
-	// The request fails if the password was changed meanwhile.
+	// The request fails if the password has changed since the service read it.
 	Password *PasswordUse `protobuf:"bytes,9,opt,name=password,proto3" json:"password,omitempty"`
 	// Required for a success. Of a failure's session, only the caller's role for its collection is
 	// checked.

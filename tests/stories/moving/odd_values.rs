@@ -1,4 +1,4 @@
-//! Values that one side cannot hold as the other has them.
+//! Values that PostgreSQL and Holdfast store differently, or that one of them cannot store.
 
 use holdfast_tests::cluster::Cluster;
 
