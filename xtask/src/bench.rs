@@ -17,6 +17,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   items             items beside PostgreSQL, an account with a million, and shares
   privacy           sealed secrets, purpose keys, and a pass over five million accounts
   regions           read replicas at 80 and 150 ms of round trip, in network namespaces
+  load              `holdfast load` beside an import and PostgreSQL's COPY; 25 million accounts
   move              a move from a live PostgreSQL, and back
   restore           refusals, the plan for a million later bans, and their repetition
   undo              undoing a large job, and logins beside it

@@ -165,6 +165,12 @@ impl Cluster {
 
     /// Replaces all nodes with those of an empty cluster. Other files in the home stay.
     pub(crate) fn renew(&mut self) -> Result<()> {
+        self.clear()?;
+        self.found()
+    }
+
+    /// Ends all nodes, and removes their data. Their configurations stay.
+    pub(crate) fn clear(&mut self) -> Result<()> {
         self.end();
         self.filled = 0;
         self.logged_in = 0;
@@ -172,7 +178,7 @@ impl Cluster {
         for id in 1..=std::mem::take(&mut self.nodes) {
             fs::remove_dir_all(self.site.node(id).data_dir())?;
         }
-        self.found()
+        Ok(())
     }
 
     /// Starts one more node with an empty directory, and returns its id.

@@ -7,13 +7,27 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::scenario::Scenario;
+use crate::steps::{Step, Way};
 use crate::stores::output_of;
+use crate::stores::postgres::copy;
 use crate::tables::distinct;
 
 /// The title and the first paragraph. Fails if a store is not installed.
 pub(crate) fn of(scenario: &Scenario, holdfast: &Path) -> Result<String> {
     let mut versions = Vec::new();
-    for store in distinct(scenario.parts.iter().flat_map(|part| &part.stores)) {
+    let stores = scenario.parts.iter().flat_map(|part| &part.stores).copied();
+    // This step starts a store that its part does not name.
+    let is_copy = |step: &Step| {
+        matches!(
+            step,
+            Step::FromFile {
+                way: Way::Copy(_),
+                ..
+            }
+        )
+    };
+    let has_copy = scenario.parts.iter().flat_map(|part| &part.steps).any(is_copy);
+    for store in distinct(stores.chain(has_copy.then_some(copy::STORE))) {
         let version = output_of(Command::new(store.program(holdfast)?).arg("--version"))?;
         versions.extend(version.lines().next().map(str::to_owned));
     }

@@ -19,7 +19,7 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 12] = [
+const BUILT_IN: [(&str, &str); 13] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -28,6 +28,7 @@ const BUILT_IN: [(&str, &str); 12] = [
     ("items", include_str!("../scenarios/items.toml")),
     ("privacy", include_str!("../scenarios/privacy.toml")),
     ("move", include_str!("../scenarios/move.toml")),
+    ("load", include_str!("../scenarios/load.toml")),
     ("regions", include_str!("../scenarios/regions.toml")),
     ("restore", include_str!("../scenarios/restore.toml")),
     ("undo", include_str!("../scenarios/undo.toml")),

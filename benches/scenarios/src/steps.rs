@@ -11,6 +11,7 @@ mod bulk;
 mod command;
 mod each;
 mod feed;
+mod from_file;
 mod load;
 mod moving;
 mod opened;
@@ -36,6 +37,7 @@ use serde::Deserialize;
 use self::bulk::Bulk;
 use self::command::Call;
 use self::feed::Consumers;
+pub(crate) use self::from_file::Way;
 use self::load::Load;
 use crate::cluster::{Cluster, Nodes, STOP_LIMIT, WORK_LIMIT};
 use crate::items::Items;
@@ -53,6 +55,12 @@ use crate::task::Task;
 pub(crate) enum Step {
     /// Creates accounts in batches, until the part's accounts exist, or this share of them.
     Fill { row: Option<String>, share: Option<f64> },
+    /// Replaces Holdfast's cluster with one that gets the accounts of `fill` from a file.
+    FromFile {
+        row: String,
+        way: Way,
+        share: Option<f64>,
+    },
     /// Puts items into accounts that `fill` has created.
     FillItems { row: Option<String>, items: Items },
     /// Records a first login of all accounts, or of this share. Whole logins then use only these.
@@ -208,6 +216,7 @@ impl Step {
             | Step::Holdfast(Call { row, .. }) => row.iter().cloned().collect(),
             Step::Size { row }
             | Step::Time { row, .. }
+            | Step::FromFile { row, .. }
             | Step::Divide { row, .. }
             | Step::Copy { row }
             | Step::CatchUp { row, .. }
@@ -238,6 +247,9 @@ impl Step {
             bulk.check()?;
         }
         if let Step::Fill {
+            share: Some(share), ..
+        }
+        | Step::FromFile {
             share: Some(share), ..
         }
         | Step::FirstLogins {
@@ -281,6 +293,7 @@ impl Step {
                 step,
                 Step::Copy { .. }
                     | Step::Bulk(_)
+                    | Step::FromFile { .. }
                     | Step::Archive {}
                     | Step::Overwrite { .. }
                     | Step::Undo { .. }
@@ -349,6 +362,7 @@ impl<'a> Turn<'a> {
     fn perform(&mut self, step: &Step) -> Result<()> {
         match step {
             Step::Fill { row, share } => self.fill(row.as_deref(), share.unwrap_or(1.0))?,
+            Step::FromFile { row, way, share } => self.fill_from_file(row, *way, share.unwrap_or(1.0))?,
             Step::Move { changes_per_second } => self.move_shop(*changes_per_second)?,
             Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
             Step::FirstLogins { row, share } => self.first_logins(row.as_deref(), share.unwrap_or(1.0))?,

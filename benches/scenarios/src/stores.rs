@@ -5,11 +5,11 @@
 //! does what an application would do with that store.
 
 pub(crate) mod holdfast;
+pub(crate) mod postgres;
 
 mod etcd;
 mod install;
 mod mongodb;
-mod postgres;
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};

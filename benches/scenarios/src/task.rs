@@ -3,6 +3,7 @@
 //! Steps run one after the other on the main thread, and may block. Each load has a thread and a
 //! runtime of its own, so that no step delays its clients.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -98,4 +99,23 @@ impl<T> Drop for Task<T> {
 pub(crate) fn as_if_remote() -> Result<()> {
     rustix::process::nice(5)?;
     Ok(())
+}
+
+/// Does `work` for each item on a thread of its own, and waits for all.
+pub(crate) fn at_once<T: Sync>(items: &[T], work: impl Fn(&T) -> Result<()> + Sync) -> Result<()> {
+    let work = &work;
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || work(item))).collect();
+        for thread in threads {
+            thread.join().map_err(|_| anyhow!("a thread has panicked"))??;
+        }
+        Ok(())
+    })
+}
+
+/// Divides the numbers below `count` evenly among the cores. No range is empty.
+pub(crate) fn per_core(count: u64) -> Result<Vec<Range<u64>>> {
+    let cores = count.min(thread::available_parallelism()?.get() as u64);
+    let start = |core: u64| count * core / cores;
+    Ok((0..cores).map(|core| start(core)..start(core + 1)).collect())
 }

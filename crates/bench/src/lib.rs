@@ -6,6 +6,7 @@
 //!
 //! - `record`: accounts generated from a seed and a number, so that clients need not remember them;
 //! - `profile`: the fields of realistic accounts, made from `names`;
+//! - `line`: realistic accounts as lines of a file;
 //! - `workload`: which operations clients run, and how often they use each account;
 //! - `plan`: the options of a run, shared by the command lines of all drivers;
 //! - `pace`: when operations start, in a closed or an open loop, with the precise timers of
@@ -27,6 +28,7 @@
 
 mod actor;
 mod holdfast;
+mod line;
 mod measurement;
 pub mod messages;
 mod names;

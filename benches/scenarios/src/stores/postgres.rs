@@ -3,6 +3,8 @@
 //! A database cluster that the distribution has created is not touched. The server refuses to run
 //! as root, so for root it runs as an unprivileged user.
 
+pub(crate) mod copy;
+
 mod driver;
 
 use std::fs::{self, Permissions};

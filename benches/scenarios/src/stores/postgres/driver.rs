@@ -492,7 +492,7 @@ fn phone_of(record: &Record) -> Option<&String> {
 }
 
 /// What a read of a realistic account returns, as JSON. It has the identifiers, as in Holdfast.
-fn profile_of(record: &Record) -> Option<String> {
+pub(super) fn profile_of(record: &Record) -> Option<String> {
     let fields = (&record.email, &record.username, record.profile.as_ref()?);
     Some(serde_json::to_string(&fields).expect("the fields are strings and numbers"))
 }
