@@ -48,7 +48,10 @@ const REFUSALS: &[(&str, &str)] = &[
     ("restore.node=110", "must be one of: 10, 20, 30, 40"),
     ("restore.place=/mnt/old", "must be one of: 10, 20, 30, 40"),
     ("restore.node=10,restore.cluster=5F1F8F5E-8a8d-4f5b-9a57-1f2f4a6f7d11", "needs a new clusterId"),
-    ("restore.node=10,recover.node=10", "only one of restore and recover"),
+    ("restore.node=10,recover.node=10", "only one of restore, recover and load"),
+    ("restore.node=10,load.node=10", "only one of restore, recover and load"),
+    ("load.node=10", "either load.file or load.move"),
+    ("load.node=10,load.file=-", "/load/file"),
     ("recover.node=10", "needs a new dataDirectory"),
     ("replicaCount=3", "replicaCount"),
 ];
@@ -157,6 +160,7 @@ fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
         ("init=false", &["verify"]),
         ("stopped=true", &["verify"]),
         ("restore.node=10", &["fill", "verify"]),
+        ("load.node=10,load.move=/mnt/input/move.toml", &["fill", "verify"]),
         ("region=us", &[]),
         ("region=us,restore.node=10", &[]),
     ] {

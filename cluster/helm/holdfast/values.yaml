@@ -1,6 +1,6 @@
 # docs/kubernetes.md has an example. Secrets and claims are named here, but you create them.
 
-# Required: the cluster's UUID, from `uuidgen`. Only a restore or a recovery changes it.
+# Required: the cluster's UUID, from `uuidgen`. Only a restore, a recovery or a load changes it.
 clusterId: ""
 # The directory on each volume that has the data. It changes together with clusterId.
 dataDirectory: data
@@ -8,7 +8,7 @@ dataDirectory: data
 # an installation, so set this to false after the first one.
 init: true
 
-# Stops all nodes, and keeps their volumes. `restore` and `recover` keep them stopped, too.
+# Stops all nodes, and keeps their volumes. `restore`, `recover` and `load` keep them stopped, too.
 stopped: false
 # A job that runs `holdfast backup restore` on the volume of one node.
 restore: {}
@@ -26,6 +26,17 @@ recover: {}
 #  # All other members. Without this, the job only reports what the node has.
 #  lost: [10, 30]
 #  args: [--replace]
+# A job that runs `holdfast load` or `holdfast move load` on the volume of one node.
+load: {}
+#  node: 10
+#  # The source of a volume that only this job gets, at /mnt/input.
+#  input: { persistentVolumeClaim: { claimName: accounts } }
+#  # Set one of the two. A file with accounts, or the settings of a move:
+#  file: /mnt/input/accounts.jsonl
+#  move: /mnt/input/move.toml
+#  # Variables that only this job gets.
+#  env: [{ name: PGPASSWORD, valueFrom: { secretKeyRef: { name: shop, key: password } } }]
+#  args: [--rules, /mnt/input/rules.json]
 
 image:
   # Required: where you have pushed the image of cluster/Containerfile.

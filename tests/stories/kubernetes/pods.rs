@@ -158,6 +158,31 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
 }
 
 #[tokio::test]
+async fn a_cluster_begins_with_a_load() {
+    let mut machines = match Helm::new(&[]) {
+        Ok(helm) => Machines::new(helm),
+        Err(why) => return skip("a_cluster_begins_with_a_load", &why),
+    };
+    machines.helm.values = ONE_REGION;
+    std::fs::create_dir(machines.helm.file("accounts")).unwrap();
+    let table = "account_id,email\nada,ada@example.com\neve,ada@example.com\n";
+    machines.helm.write("accounts/all.csv", table);
+    // The pods of the later upgrade get their addresses first, because the job needs them.
+    machines.upgrade(NO_BUCKET);
+    machines.install(&format!(
+        "{NO_BUCKET},load.node=10,load.file=/mnt/input/all.csv,\
+         load.input.persistentVolumeClaim.claimName=accounts"
+    ));
+    // Neither a rejected line nor a second run may look like a success.
+    let first = machines.run_job("fill");
+    assert_eq!(first.code, Some(7), "{}", first.stderr);
+    refused(&machines.run_job("fill"), 4, "already belongs to node");
+    machines.start_all(&VOTERS);
+    machines.has_members(&VOTERS, &[]).await;
+    machines.serves(30).await;
+}
+
+#[tokio::test]
 async fn the_last_volume_becomes_a_new_cluster_and_wrong_changes_are_refused() {
     let mut machines = match backed_up().await {
         Ok(machines) => machines,

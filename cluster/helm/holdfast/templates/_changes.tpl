@@ -68,8 +68,8 @@ Gives JSON:
     {{- fail (printf "this release has the nodes of the region %s, not %s: check `region` and the Kubernetes context" $was.region $layout.region) -}}
   {{- else if and $sameDir (not $sameId) -}}
     {{- fail (printf "clusterId must stay %s, which the nodes' data belongs to; a restored cluster also needs a new dataDirectory" $was.id) -}}
-  {{- else if and $runs (or $values.restore $values.recover) -}}
-    {{- fail "nodes still run: before a restore or a recovery, upgrade with only `stopped: true`, and wait until their pods are gone" -}}
+  {{- else if and $runs $layout.fill -}}
+    {{- fail "nodes still run: before a restore, a recovery or a load, upgrade with only `stopped: true`, and wait until their pods are gone" -}}
   {{- else if and (not $sameDir) (or $runs (not $layout.stopped)) -}}
     {{- fail (printf "dataDirectory must stay %s, unless the nodes are stopped before and after this upgrade" (base $was.data_dir)) -}}
   {{- end -}}

@@ -5,6 +5,7 @@ The nodes of all regions, as JSON. Every other template reads this, so each begi
   nodes            each with id, host, role, zone, region, group and claim
   voters           those of them that create the cluster
   local            those of them that belong to this release
+  fill             the values of restore, recover or load, if one of them is set
   stopped          whether no node may run
   dataDir          the data directory in a pod
   backupPlace      the place of backups, if there is one
@@ -21,9 +22,11 @@ The nodes of all regions, as JSON. Every other template reads this, so each begi
 {{- if not (hasKey $regions $here) -}}
   {{- fail (printf "region must name the region of this release, one of: %s" (keys $regions | sortAlpha | join ", ")) -}}
 {{- end -}}
+{{- $fill := or .Values.restore .Values.recover .Values.load -}}
 {{- /* The data is below the mount point, because the node may not change the mode of that. */ -}}
 {{- $layout := dict "region" $here "nodes" list "voters" list "local" list
-  "stopped" (or .Values.stopped .Values.restore .Values.recover | empty | not)
+  "fill" $fill
+  "stopped" (or .Values.stopped $fill | empty | not)
   "dataDir" (printf "/var/lib/holdfast/%s" (.Values.dataDirectory | default "data"))
   "backupPlace" (ternary .Values.backup.bucket "/mnt/backups" (empty .Values.backup.claim))
 -}}
@@ -45,7 +48,7 @@ The nodes of all regions, as JSON. Every other template reads this, so each begi
 {{- include "holdfast.refuseLayout" (list . $layout) -}}
 {{- include "holdfast.refuseValues" . -}}
 {{- include "holdfast.refuseMemory" (list . $layout) -}}
-{{- include "holdfast.refuseRestore" (list . $layout) -}}
+{{- include "holdfast.refuseFill" (list . $layout) -}}
 {{- toJson $layout -}}
 {{- end -}}
 

@@ -37,8 +37,8 @@ initContainers: {{- toYaml . | nindent 2 }}
 {{- end -}}
 
 {{/*
-Takes the root context, the layout, and whether the pod has a volume named data. Gives fields of the
-program's container. The last is `env`, so that the caller can continue that list.
+Takes the root context, the layout, and whether the pod has the volumes data and input. Gives fields
+of the program's container. The last is `env`, so that the caller can continue that list.
 */}}
 {{- define "holdfast.container" -}}
 {{- $values := (index . 0).Values -}}
@@ -58,6 +58,9 @@ volumeMounts:
   - { name: tmp, mountPath: /tmp }
   {{- if index . 2 }}
   - { name: data, mountPath: /var/lib/holdfast }
+  {{- end }}
+  {{- if index . 3 }}
+  - { name: load-input, mountPath: /mnt/input }
   {{- end }}
   {{- if $values.backup.claim }}
   - { name: backups, mountPath: /mnt/backups }
@@ -145,6 +148,7 @@ Takes the root context, the layout and a job. Gives the spec of a Job that runs 
   args              its arguments
   command           what runs instead of the program
   sources           further sources of /etc/holdfast
+  input, env        the source of a volume at /mnt/input, and further variables
   retries           how often it is repeated after a failure; default 0
   node, configMap   the node whose settings it gets, and where they are
   data, group       the source of its volume named data, and the group whose zone and resources it gets
@@ -173,12 +177,17 @@ template:
         {{- end }}
         args: {{ toJson $job.args }}
         resources: {{- toYaml $resources | nindent 10 }}
-        {{- include "holdfast.container" (list $root (index . 1) $job.data) | nindent 8 }}
+        {{- include "holdfast.container" (list $root (index . 1) $job.data $job.input) | nindent 8 }}
           {{- with $job.node }}
           - { name: HOLDFAST_NODE__ID, value: {{ int .id | quote }} }
           - { name: HOLDFAST_NODE__HOST, value: {{ quote .host }} }
           {{- end }}
+          {{- with $job.env }}{{ toYaml . | nindent 10 }}{{ end }}
     volumes: {{- include "holdfast.volumes" (list $root $job.configMap $job.sources) | nindent 6 }}
+      {{- with $job.input }}
+      - name: load-input
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with $job.data }}
       - name: data
         {{- toYaml . | nindent 8 }}

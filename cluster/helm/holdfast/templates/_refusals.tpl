@@ -60,9 +60,9 @@
     {{- fail (printf "remove %s from podLabels: the chart finds its pods by this label" $label) -}}
   {{- end -}}
 {{- end -}}
-{{- range $values.extraEnv -}}
+{{- range concat ($values.extraEnv | default list) (($values.load).env | default list) -}}
   {{- if regexMatch "^HOLDFAST_.*__" (upper .name) -}}
-    {{- fail (printf "remove %s from extraEnv: settings go into `config`, where the chart checks them" .name) -}}
+    {{- fail (printf "remove %s from extraEnv or load.env: settings go into `config`, where the chart checks them" .name) -}}
   {{- end -}}
 {{- end -}}
 {{- if gt (len $values.regions) 1 -}}
@@ -97,16 +97,18 @@
 {{- end -}}
 {{- end -}}
 
-{{/* Refuses a restore or a recovery that cannot succeed. */}}
-{{- define "holdfast.refuseRestore" -}}
+{{/* Refuses a restore, a recovery or a load that cannot succeed. */}}
+{{- define "holdfast.refuseFill" -}}
 {{- $values := (first .).Values -}}
 {{- $layout := last . -}}
-{{- if and $values.restore $values.recover }}{{ fail "set only one of restore and recover" }}{{ end -}}
-{{- with $values.restore | default $values.recover -}}
+{{- if gt (list $values.restore $values.recover $values.load | compact | len) 1 -}}
+  {{- fail "set only one of restore, recover and load" -}}
+{{- end -}}
+{{- with $layout.fill -}}
   {{- $ids := list -}}
   {{- range $layout.nodes }}{{ if ne .role "replica" }}{{ $ids = append $ids (int .id) }}{{ end }}{{ end -}}
   {{- if not (has (int .node) $ids) -}}
-    {{- fail (printf "the `node` of restore or recover becomes the first voter, so it must be one of: %s" (join ", " $ids)) -}}
+    {{- fail (printf "the `node` of restore, recover or load becomes the first voter, so it must be one of: %s" (join ", " $ids)) -}}
   {{- end -}}
 {{- end -}}
 {{- with $values.restore -}}
@@ -114,6 +116,11 @@
     {{- fail "restore needs a place: set backup.bucket, backup.claim or restore.place" -}}
   {{- else if eq (lower (.cluster | default "")) (lower $values.clusterId) -}}
     {{- fail "a restored cluster needs a new clusterId: make one with `uuidgen`" -}}
+  {{- end -}}
+{{- end -}}
+{{- with $values.load -}}
+  {{- if eq (empty .file) (empty .move) -}}
+    {{- fail "set either load.file or load.move" -}}
   {{- end -}}
 {{- end -}}
 {{- with $values.recover -}}

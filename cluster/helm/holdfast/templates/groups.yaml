@@ -64,7 +64,7 @@ spec:
       containers:
         - name: holdfast
           args: [serve, --config, /etc/holdfast/node.toml]
-          {{- include "holdfast.container" (list . $layout true) | nindent 10 }}
+          {{- include "holdfast.container" (list . $layout true false) | nindent 10 }}
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: HOLDFAST_NODE__ID

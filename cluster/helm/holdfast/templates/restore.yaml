@@ -1,9 +1,10 @@
 {{- /*
-Fills the data directory of a new cluster's first node, from a backup or from that node's old data.
+Fills the data directory of a new cluster's first node: from a backup, from that node's old data, or
+by a load. The job is not retried, because a second run would hide why the first one has failed.
 No node runs while these values are set. So they cannot be forgotten, and fill a lost volume again.
 */ -}}
 {{- $layout := include "holdfast.layout" . | fromJson }}
-{{- $task := .Values.restore | default .Values.recover }}
+{{- $task := $layout.fill }}
 {{- range $node := $layout.local }}
 {{- if and $task (eq (int $node.id) (int ($task).node)) }}
 {{- $group := dig $layout.region "groups" $node.group dict $.Values.regions }}
@@ -12,6 +13,12 @@ No node runs while these values are set. So they cannot be forgotten, and fill a
 {{- if $.Values.restore }}
   {{- $args = list "backup" "restore" ($task.place | default $layout.backupPlace) }}
   {{- with $task.cluster }}{{ $args = concat $args (list "--cluster" .) }}{{ end }}
+{{- else if $task.file }}
+  {{- $args = list "load" $task.file }}
+{{- else if $task.move }}
+  {{- $args = list "move" "load" "--settings" $task.move }}
+{{- end }}
+{{- if not $.Values.recover }}
 {{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $node.claim) }}
 ---
 # The node's StatefulSet finds this claim by its name, so it must outlast these values.
@@ -31,6 +38,8 @@ spec: {{- include "holdfast.claim" (list $ $group) | nindent 2 }}
   "args" (concat $args (list "--config" "/etc/holdfast/node.toml") ($task.args | default list))
   "node" $node
   "group" $group
+  "input" $task.input
+  "env" $task.env
   "configMap" (printf "%s-%s" $.Release.Name $node.group)
   "data" (dict "persistentVolumeClaim" (dict "claimName" $node.claim)))) }}
 ---
