@@ -9,7 +9,7 @@ mod hashes;
 mod mapping;
 mod odd;
 mod round_trip;
-mod secrets;
+pub(crate) mod secrets;
 mod services;
 
 use std::collections::{BTreeMap, HashMap};

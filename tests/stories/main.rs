@@ -28,6 +28,7 @@ mod import;
 mod items;
 mod kill_restart;
 mod kubernetes;
+mod load;
 mod machine;
 mod many;
 mod memory;

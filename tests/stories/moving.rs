@@ -2,6 +2,7 @@
 
 mod bad_days;
 mod ids;
+mod loading;
 mod migrations;
 mod odd_values;
 mod one_writer;

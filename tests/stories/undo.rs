@@ -3,6 +3,7 @@
 mod as_if;
 mod halfway;
 mod kinds;
+mod loaded;
 mod markets;
 mod moves;
 mod order;

@@ -59,11 +59,10 @@ fn evaluate_as_stored<V: View>(
         "the context is that of the request's realm"
     );
     let mut draft = Draft::new(view, ctx, request);
-    let digest = digest(ctx.realm, request);
-    let record_key = RequestKey::of(request);
-    if let Some(key) = &record_key {
+    let record_key = RequestKey::of(request).map(|key| (key, digest(ctx.realm, request)));
+    if let Some((key, digest)) = &record_key {
         match draft.read::<kind::Request>(key).map_err(EvaluateError::View)? {
-            Some(record) if record.digest == digest || planted!("digest-of-request-ignored") => {
+            Some(record) if record.digest == *digest || planted!("digest-of-request-ignored") => {
                 reached!("request.replayed");
                 return Ok(Evaluation::Replay(record));
             }
@@ -87,7 +86,7 @@ fn evaluate_as_stored<V: View>(
             Err(Stop::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
         };
     let unrecorded = matches!(outcome, Outcome::Refused { .. }) && planted!("refusal-not-recorded");
-    if let Some(key) = record_key
+    if let Some((key, digest)) = record_key
         && !unrecorded
     {
         let record = RequestRecord {

@@ -102,6 +102,7 @@ enum Command {
     #[command(subcommand)]
     Cert(Cert),
     Import(commands::import::Import),
+    Load(Box<commands::load::Load>),
     Export(commands::export::Export),
     Move(commands::move_users::MoveUsers),
     Watch(Box<commands::watch::Watch>),
@@ -135,6 +136,7 @@ fn main() -> std::process::ExitCode {
 fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), Failure> {
     let mut builder = match command {
         Command::Bench(bench) => commands::bench::runtime(bench),
+        Command::Move(command) if command.compares_all() => tokio::runtime::Builder::new_multi_thread(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = builder
@@ -160,6 +162,7 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Realm(command) => commands::realm::run(command, global).await,
                 Command::Access(command) => commands::access::run(command, global).await,
                 Command::Import(command) => Box::pin(commands::import::run(command, global)).await,
+                Command::Load(command) => Box::pin(commands::load::run(command, global)).await,
                 Command::Export(command) => commands::export::run(command, global).await,
                 Command::Move(command) => commands::move_users::run(command, global).await,
                 Command::Watch(command) => commands::watch::run(command, global).await,

@@ -41,8 +41,8 @@ pub enum StartError {
     },
     /// A restore into the directory was interrupted.
     #[error(
-        "the restore of a backup into this data directory was not completed; run `holdfast backup restore` again before \
-         you start the node"
+        "the restore or the load into this data directory was not completed; run `holdfast backup restore`, \
+         `holdfast load` or `holdfast move load` again before you start the node"
     )]
     NotRestored,
     /// Settings that contradict each other.

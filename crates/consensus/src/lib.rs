@@ -74,6 +74,7 @@ pub use restore::amend::Amending;
 pub use restore::applied_log::{AppliedLog, LogPart};
 pub use restore::bookmark::{Bookmark, RowsSummary};
 pub use restore::from_backup::{Needed, Restoration, RestoreError, Restored};
+pub use restore::from_tables::Unfounded;
 pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, found_from_survivor, stored_entries};
 pub use restore::replay::{Moment, Replay, ReplayError, Replayed, archived_command};

@@ -21,7 +21,7 @@ pub enum ErrorKind {
     Invalid,
     /// The file cannot be opened or read.
     Io(std::io::ErrorKind),
-    /// Accounts cannot be encoded, which is a bug.
+    /// A bug, such as accounts that cannot be encoded.
     Internal,
 }
 
@@ -31,19 +31,24 @@ impl Error {
         Error { kind, message, hint }
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    /// An error of the kind [`ErrorKind::Invalid`].
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message.into())
     }
 
-    pub(crate) fn io(file: impl Display, error: &std::io::Error) -> Self {
+    /// The failure of a file.
+    pub fn io(file: impl Display, error: &std::io::Error) -> Self {
         Self::new(ErrorKind::Io(error.kind()), format!("{file}: {error}"))
     }
 
-    pub(crate) fn internal(error: impl Display) -> Self {
+    /// An error of the kind [`ErrorKind::Internal`].
+    pub fn internal(error: impl Display) -> Self {
         Self::new(ErrorKind::Internal, error.to_string())
     }
 
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    /// Adds what the user can do.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
 
+use futures::TryStreamExt;
 use holdfast_accounts::hash::{self, Reading};
 use holdfast_accounts::passkey_claim;
 use holdfast_client::v1::credential::Value;
@@ -16,7 +17,6 @@ use tokio_postgres::Client;
 
 use self::collisions::Collisions;
 use crate::ids::Verdict;
-use crate::importer::Importer;
 use crate::put_back::PutBack;
 use crate::session::Session;
 use crate::view::{self, Columns, User, View};
@@ -176,24 +176,22 @@ impl Move {
 impl Session<'_> {
     /// The cluster itself judges each user, in a comparison.
     async fn check_users(&self, checked: &mut Checked, progress: Progress<'_>) -> Attempt<()> {
-        let Session { db, view, of } = self;
+        let Session { db, view, .. } = self;
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
         let mut collisions = Collisions::new().map_err(on_disk)?;
-        let (mut comparer, mut remarks) = (Importer::new(of, None), BTreeMap::<_, Finding>::new());
+        let mut remarks = BTreeMap::<_, Finding>::new();
         let estimate = view.estimate(db).await?;
-        let mut page = view.page(db, None).await?;
-        while !page.users.is_empty() {
-            let (mut results, next) =
-                futures::try_join!(comparer.send(&page.users), view.page_after(db, &page))?;
+        let mut pages = self.compared_pages();
+        while let Some((page, mut results)) = pages.try_next().await? {
             results.retain(|_, result| problems::kind_of(result) == problems::UNREADABLE);
-            for problem in problems::of(&page.users, &results) {
+            for problem in problems::of(&page, &results) {
                 let mut what = format!("{}: {}", problem.kind, problem.detail);
                 if checked.findings.len() >= KINDS_MAX && !checked.findings.contains_key(&what) {
                     what = format!("{}: for other reasons", problem.kind);
                 }
                 checked.findings.entry(what).or_default().add(problem.user_id);
             }
-            for (id, user) in page.users.iter().filter(|(id, _)| !results.contains_key(*id)) {
+            for (id, user) in page.iter().filter(|(id, _)| !results.contains_key(*id)) {
                 if let User::Present(user) = user {
                     for claim in claims(user) {
                         collisions.add(&claim, id).map_err(on_disk)?;
@@ -213,9 +211,8 @@ impl Session<'_> {
                     }
                 }
             }
-            checked.users += page.users.len() as u64;
+            checked.users += page.len() as u64;
             progress(checked.users, estimate);
-            page = next;
         }
         checked.warnings.extend(remarks.into_iter().map(|(what, found)| {
             format!("{} × {what} (such as {})", found.count, found.examples.join(", "))

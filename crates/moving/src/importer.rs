@@ -64,15 +64,7 @@ impl<'m> Importer<'m> {
         }
         let users: Vec<_> = users.into_iter().collect();
         for (id, user) in &users {
-            let mut item = v1::ImportItem {
-                account_id: (*id).clone(),
-                ..v1::ImportItem::default()
-            };
-            match user {
-                User::Present(present) => item.clone_from(&present.item),
-                User::Absent => item.set_source_row(v1::SourceRow::Absent),
-                User::Unreadable(_) => item.set_source_row(v1::SourceRow::Unreadable),
-            }
+            let mut item = user.item(id);
             self.index += 1;
             item.index = self.index;
             self.items

@@ -26,11 +26,13 @@
 
 mod catalog;
 mod check;
+mod comparing;
 mod encoding;
 mod fence;
 mod force;
 mod ids;
 mod importer;
+mod loader;
 mod pooler;
 mod problems;
 mod put_back;
@@ -56,11 +58,13 @@ use parking_lot::Mutex;
 
 pub use self::check::{Checked, Finding};
 pub use self::force::Forced;
+pub use self::loader::Loader;
 pub use self::problems::Problem;
 use self::settings::Settings;
 pub use self::state::Phase;
 pub use self::status::Status;
 pub use self::verify::Verified;
+pub use self::view::Rows;
 
 /// The pause between two looks at the source's state or queue.
 const POLL: Duration = Duration::from_millis(50);

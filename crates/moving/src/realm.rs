@@ -65,7 +65,11 @@ impl Move {
         // Otherwise the client ports could be those of another cluster than the admin ports.
         let pinned = self.client.clone().of_cluster(&cluster);
         pinned.map_err(|why| refusal(why.to_string(), "check --endpoints and --admin-endpoints"))?;
-        Ok(format!("{} of the cluster {cluster}", self.realm))
+        Ok(self.target_in(&cluster))
+    }
+
+    pub(crate) fn target_in(&self, cluster: &str) -> String {
+        format!("{} of the cluster {cluster}", self.realm)
     }
 
     pub(crate) async fn require_target(&self, state: &State) -> Attempt<()> {

@@ -69,9 +69,7 @@ impl Move {
     /// # Errors
     /// If a person must act. Once it has connected, it waits for a side that is down.
     pub async fn run(&self, mut confirm: &str) -> Result<Infallible, Error> {
-        if !confirm.is_empty() && self.realm != format!("realms/{confirm}") {
-            return Err(Error::invalid(format!("--confirm does not name {}", self.realm)));
-        }
+        self.check_confirmation(confirm)?;
         let connect = async || {
             let db = self.connect().await?;
             Lock::Run.take(&db).await?;
@@ -111,6 +109,13 @@ impl Move {
                 outage.over();
             }
         }
+    }
+
+    pub(crate) fn check_confirmation(&self, confirm: &str) -> Result<(), Error> {
+        if !confirm.is_empty() && self.realm != format!("realms/{confirm}") {
+            return Err(Error::invalid(format!("--confirm does not name {}", self.realm)));
+        }
+        Ok(())
     }
 
     /// Returns when the phase has changed, or something else that the work rests on.

@@ -52,13 +52,22 @@ impl Move {
 
     /// Refuses if the triggers queue other IDs than the view has.
     pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> Attempt<Session<'m>> {
+        Box::pin(self.checked(db, self.unchecked_session(db))).await
+    }
+
+    /// The session, unless the triggers queue other IDs than its view has.
+    pub(crate) async fn checked<'m>(
+        &self,
+        db: &Client,
+        session: impl Future<Output = Attempt<Session<'m>>>,
+    ) -> Attempt<Session<'m>> {
         let broken = catalog::broken_triggers(db).await?;
         if !broken.is_empty() {
             let hint =
                 "name the new column in [tables], run the SQL of `holdfast move setup` again, and verify";
             return Err(refusal(broken.join("; "), hint));
         }
-        let session = self.unchecked_session(db).await?;
+        let session = session.await?;
         let verdict = Box::pin(Verdict::of(db, &self.settings, session.view.id_at)).await?;
         verdict.require_no_fault()?;
         let wrong = catalog::miswatched(db, &self.settings).await?;
@@ -85,7 +94,7 @@ impl Lock {
         {
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Err(match self {
                 Lock::Run => refusal(
-                    "`holdfast move run` is running for this database",
+                    "`holdfast move run` is running for this database, or `load` is",
                     "stop it first",
                 ),
                 Lock::Step => refusal(

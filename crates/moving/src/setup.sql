@@ -17,7 +17,7 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
     copied_through text,
     copied_per_second float8,
     is_copied boolean NOT NULL DEFAULT false,
-    reading text,                     -- the mapping and the rules that `run` uses
+    reading text,                     -- the mapping and the rules that `run` uses, or the ID of a load
     readings bigint NOT NULL DEFAULT 0, -- how often they have changed
     verify_time timestamptz,
     verified_with text,               -- hashes of all that the verification rests on

@@ -3,12 +3,12 @@
 //! Rows change during the comparison, so a difference may be temporary. Its user is queued, and
 //! `run` compares that user again. A difference that outlasts the changes on their way is real.
 
+use futures::TryStreamExt;
 use holdfast_client::v1;
 use holdfast_sinks::Error;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::importer::Importer;
 use crate::problems::{self, Open, Problem};
 use crate::run::has_reached;
 use crate::session::{Session, require_run};
@@ -181,21 +181,18 @@ impl Session<'_> {
 
     /// Returns the number of users, and of those that it has queued.
     async fn compare_rows(&self, repair: bool, progress: Progress<'_>) -> Attempt<(u64, u64)> {
-        let Session { db, view, of } = self;
+        let Session { db, view, .. } = self;
         self.require_ids().await?;
         let estimate = view.estimate(db).await?;
-        let mut comparer = Importer::new(of, None);
         let (mut users, mut doubted) = (0, 0);
-        let mut page = view.page(db, None).await?;
-        while !page.users.is_empty() {
-            let (results, next) = futures::try_join!(comparer.send(&page.users), view.page_after(db, &page))?;
-            let found = problems::of(&page.users, &results);
+        let mut pages = self.compared_pages();
+        while let Some((page, results)) = pages.try_next().await? {
+            let found = problems::of(&page, &results);
             let ids: Vec<String> = found.into_iter().map(|problem| problem.user_id).collect();
             queue::add(db, &ids, !repair).await?;
-            users += page.users.len() as u64;
+            users += page.len() as u64;
             doubted += ids.len() as u64;
             progress(users, estimate);
-            page = next;
         }
         Ok((users, doubted))
     }

@@ -1,11 +1,12 @@
 //! Reads users from the team's view.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_formats::providers::{self, Converted, Mapping};
-use holdfast_sinks::{Error, Trouble};
+use holdfast_sinks::{Error, ErrorKind, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Row};
@@ -23,9 +24,16 @@ const CONTROLS: u32 = 20;
 
 /// The rows that could be read, and the SQLSTATE of each other user.
 #[derive(Default)]
-pub(crate) struct Rows {
+pub struct Rows {
     pub(crate) read: Vec<Row>,
     failed: Vec<(String, String)>,
+}
+
+impl Rows {
+    /// Their number.
+    pub fn count(&self) -> u64 {
+        (self.read.len() + self.failed.len()) as u64
+    }
 }
 
 /// What the source has for one ID.
@@ -34,6 +42,22 @@ pub(crate) enum User {
     Absent,
     /// With the reason.
     Unreadable(String),
+}
+
+impl User {
+    /// The item for the modes MIRROR and COMPARE, with the index 0.
+    pub(crate) fn item(&self, id: &str) -> v1::ImportItem {
+        let row = match self {
+            User::Present(present) => return present.item.clone(),
+            User::Absent => v1::SourceRow::Absent,
+            User::Unreadable(_) => v1::SourceRow::Unreadable,
+        };
+        v1::ImportItem {
+            account_id: id.to_owned(),
+            source_row: row.into(),
+            ..v1::ImportItem::default()
+        }
+    }
 }
 
 /// Users by their IDs.
@@ -47,9 +71,15 @@ pub(crate) struct Page {
     pub(crate) last: Option<String>,
 }
 
+/// Makes users of rows.
+pub(crate) struct Converter {
+    columns: providers::View,
+    id_at: usize,
+}
+
 pub(crate) struct View {
     pub(crate) mapping: Mapping,
-    converter: providers::View,
+    pub(crate) converter: Arc<Converter>,
     /// Changes if the same row would become another account.
     pub(crate) reading: String,
     /// Quoted, like `id`.
@@ -163,7 +193,10 @@ impl View {
             ),
             select: columns.select(),
             mapping,
-            converter,
+            converter: Arc::new(Converter {
+                columns: converter,
+                id_at,
+            }),
             name: columns.view.clone(),
             id_at,
             id,
@@ -182,7 +215,7 @@ impl View {
         let (rows, last) = self.page_rows(db, after).await?;
         Ok(Page {
             last,
-            users: self.converted(rows).await,
+            users: self.converted(rows).await?,
         })
     }
 
@@ -236,18 +269,19 @@ impl View {
         )
     }
 
-    /// The next page, at the pace of the settings. It is empty after the last.
-    pub(crate) async fn page_after(&self, db: &Client, page: &Page) -> Attempt<Page> {
-        let Some(last) = &page.last else {
-            return Ok(Page::default());
-        };
+    /// [`page_rows`](Self::page_rows) at the pace of the settings.
+    pub(crate) async fn paced_rows(
+        &self,
+        db: &Client,
+        after: Option<&str>,
+    ) -> Attempt<(Rows, Option<String>)> {
         let pace = tokio::time::sleep_until(self.next_page_time());
-        futures::join!(self.page(db, Some(last)), pace).0
+        futures::join!(self.page_rows(db, after), pace).0
     }
 
     /// These users, as they are now. One whose ID does not fit the column is absent.
     pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> Attempt<Users> {
-        let mut users = self.converted(self.rows(db, &self.select, ids).await?).await;
+        let mut users = self.converted(self.rows(db, &self.select, ids).await?).await?;
         for id in ids {
             users.entry(id.clone()).or_insert(User::Absent);
         }
@@ -327,30 +361,11 @@ impl View {
         Ok(false)
     }
 
-    async fn converted(&self, rows: Rows) -> Users {
-        let failed = rows.failed.into_iter().map(|(id, state)| {
-            let why = format!("{VIEW_FAILS} with the error {state}, which PostgreSQL's log explains");
-            (id, User::Unreadable(why))
-        });
-        let mut users: Users = failed.collect();
-        for (number, row) in rows.read.into_iter().enumerate() {
-            let id: String = row.get(self.id_at);
-            let user = match self.converter.convert(&cells(&row)) {
-                _ if users.contains_key(&id) => {
-                    User::Unreadable("the view has several rows with this ID".into())
-                }
-                Ok(user) if user.item.source_row() == v1::SourceRow::Absent => User::Absent,
-                Ok(user) if user.item.account_id == id => User::Present(Box::new(user)),
-                Ok(_) => User::Unreadable("the ID cannot be that of an account".into()),
-                Err(why) => User::Unreadable(why),
-            };
-            users.insert(id, user);
-            // The page before this one is being sent on the same thread.
-            if number % 100 == 99 {
-                tokio::task::yield_now().await;
-            }
-        }
-        users
+    /// Converts on another thread, because this one sends the pages before.
+    pub(crate) async fn converted(&self, rows: Rows) -> Attempt<Users> {
+        let converter = self.converter.clone();
+        let users = tokio::task::spawn_blocking(move || converter.users(rows)).await;
+        Ok(users.map_err(|why| Error::new(ErrorKind::Internal, why.to_string()))?)
     }
 
     /// The planner's estimate of the number of users. Counting them could take an hour.
@@ -360,5 +375,29 @@ impl View {
             .await?;
         let rows = |line: &str| line.rsplit_once(" rows=")?.1.split(' ').next()?.parse().ok();
         Ok(plan.first().and_then(|row| rows(row.get(0))).unwrap_or(0))
+    }
+}
+
+impl Converter {
+    pub(crate) fn users(&self, rows: Rows) -> Users {
+        let failed = rows.failed.into_iter().map(|(id, state)| {
+            let why = format!("{VIEW_FAILS} with the error {state}, which PostgreSQL's log explains");
+            (id, User::Unreadable(why))
+        });
+        let mut users: Users = failed.collect();
+        for row in rows.read {
+            let id: String = row.get(self.id_at);
+            let user = match self.columns.convert(&cells(&row)) {
+                _ if users.contains_key(&id) => {
+                    User::Unreadable("the view has several rows with this ID".into())
+                }
+                Ok(user) if user.item.source_row() == v1::SourceRow::Absent => User::Absent,
+                Ok(user) if user.item.account_id == id => User::Present(Box::new(user)),
+                Ok(_) => User::Unreadable("the ID cannot be that of an account".into()),
+                Err(why) => User::Unreadable(why),
+            };
+            users.insert(id, user);
+        }
+        users
     }
 }

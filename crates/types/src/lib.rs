@@ -67,7 +67,7 @@ pub use item::{
 };
 pub use location::{Location, REBUILD_STEP, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
-pub use plural::{counted, one_or_many, span_text};
+pub use plural::{counted, one_or_many, span_text, thousands};
 pub use position::{Delivered, OlderChange, StreamPosition};
 pub use privacy::{
     CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention, every_key_of,

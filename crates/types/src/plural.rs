@@ -33,6 +33,19 @@ pub fn span_text(ms: u64) -> String {
     format!("{} {name}", ms.saturating_add(size / 2) / size)
 }
 
+/// `1234567` as `1,234,567`.
+pub fn thousands(number: u64) -> String {
+    let digits = number.to_string();
+    let mut out = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -43,6 +56,17 @@ mod tests {
         assert_eq!(
             [0, 1, 2, 11].map(entries),
             ["0 entries", "1 entry", "2 entries", "11 entries"]
+        );
+    }
+
+    #[test]
+    fn thousands_are_grouped() {
+        assert_eq!(
+            ["0", "999", "1,000", "1,234,567"],
+            [0, 999, 1_000, 1_234_567]
+                .map(thousands)
+                .each_ref()
+                .map(String::as_str)
         );
     }
 }

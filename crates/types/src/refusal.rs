@@ -166,7 +166,7 @@ pub enum Rejection {
 }
 
 /// One thing wrong with a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldViolation {
     /// Path of the field in the request message, for example `account.identifiers[2].value`.
     pub field: String,

@@ -8,10 +8,10 @@ use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::Cluster;
 use serde_json::{Value, json};
 
-pub(super) const HASH: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
+pub(crate) const HASH: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 
 /// Runs a command in the cluster's folder, and expects this exit code. `< FILE` is its input.
-pub(super) async fn run(cluster: &Cluster, line: &str, code: i32) -> CommandOutput {
+pub(crate) async fn run(cluster: &Cluster, line: &str, code: i32) -> CommandOutput {
     let (words, input) = line.split_once(" < ").unwrap_or((line, "/dev/null"));
     let words: Vec<&str> = words.split(' ').chain(["--output", "json"]).collect();
     let mut command = cli::command(cluster, &words);
@@ -31,18 +31,18 @@ pub(super) async fn run(cluster: &Cluster, line: &str, code: i32) -> CommandOutp
 }
 
 /// Runs a command that must fail with these words.
-pub(super) async fn fails(cluster: &Cluster, line: &str, code: i32, words: &str) {
+pub(crate) async fn fails(cluster: &Cluster, line: &str, code: i32, words: &str) {
     let output = run(cluster, line, code).await;
     let said = output.stdout + &output.stderr;
     assert!(said.contains(words), "{line}: {said}");
 }
 
-pub(super) fn write(cluster: &Cluster, name: &str, content: &str) {
+pub(crate) fn write(cluster: &Cluster, name: &str, content: &str) {
     fs::write(cluster.path().join(name), content.replace("HASH", HASH)).unwrap();
 }
 
 /// The lines that an export prints, in the order of the ids, without what each import sets anew.
-pub(super) async fn exported(cluster: &Cluster, command: &str) -> Vec<Value> {
+pub(crate) async fn exported(cluster: &Cluster, command: &str) -> Vec<Value> {
     let lasting = |line| {
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
         fields.retain(|name, _| !["name", "etag", "revision", "update_time"].contains(&name.as_str()));

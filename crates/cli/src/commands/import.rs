@@ -2,25 +2,14 @@
 //!
 //! The index of an account in the import is its line number, so the same file with the same import
 //! id continues where an earlier run stopped. For a file, the id is kept in `FILE.import-id` until
-//! the import is complete, so running the same command again resumes it ([`saved_id`]). The
-//! progress of the report is stored beside it as well ([`saved_progress`]).
+//! the import is complete, so running the same command again resumes it. The progress of the report
+//! is stored beside it as well. The crate `holdfast-import` reads the file and keeps the report.
 
 mod barring;
 mod dry_run;
-mod edits;
-mod foreign;
-mod lines;
-mod mode;
-mod parallel;
-pub(super) mod rejects;
-mod repeated;
-mod report;
+mod realm;
 mod results;
 mod rules;
-mod saved_id;
-mod saved_progress;
-pub(super) mod source;
-mod survey;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,30 +17,22 @@ use std::sync::atomic::AtomicU64;
 
 use clap::Args;
 use futures::StreamExt;
-use holdfast_client::{Client, ImportOptions, new_request_id, v1};
+use holdfast_client::{Client, ImportOptions, new_request_id};
 use holdfast_formats::files::beside;
-use holdfast_formats::json::Take;
-use holdfast_formats::providers::{ColumnMeanings, Mapping, Origin};
-use holdfast_formats::read::Records;
+use holdfast_formats::providers::Origin;
 use holdfast_formats::text::{self, NamedEncoding};
+use holdfast_import::dry_run::Rules;
+use holdfast_import::lines::{self, Wanted};
+use holdfast_import::saved_id::{import_id, is_saved, remembered_id};
+use holdfast_import::source::{Source, is_special};
+use holdfast_import::{Edits, Foreign, Input, Mode, Reading, Report, SavedProgress, survey};
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 
 use self::barring::Barring;
-use self::dry_run::Rules;
-use self::edits::Edits;
-use self::foreign::Foreign;
-use self::lines::Wanted;
-use self::mode::Mode;
-use self::rejects::refuse_other_content;
-use self::report::Report;
-use self::saved_id::{import_id, is_saved, remembered_id};
-use self::saved_progress::SavedProgress;
-use self::source::{Source, is_special, refuse_same_file, with_own_options};
-use self::survey::Survey;
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::output::Format;
+use crate::terminal::output::{self, Format};
 use crate::terminal::progress::{Progress, is_visible};
 
 /// Import accounts from JSON Lines, other JSON or a CSV table.
@@ -118,40 +99,29 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    /// Opens a file, so that an unreadable one is reported before anything else happens. A stream
-    /// is opened later, because its data may take a while to arrive.
-    fn open(&self, realm: Option<v1::Realm>) -> Result<Input, Failure> {
-        let source = Source::of(&self.file)?;
-        if let Some(draft) = &self.write_mapping {
-            self.foreign.check_draft(&self.file, draft)?;
-        }
-        let mut mapping = self.foreign.mapping(realm.as_ref())?;
-        (mapping.mirrors, mapping.drafts) = (self.mode.mirrors(), self.write_mapping.is_some());
-        let mut input = Input {
-            path: self.file.clone(),
+    fn reading(&self) -> Reading {
+        Reading {
+            file: self.file.clone(),
             encoding: self.encoding,
-            origin: self.foreign.origin(mapping, &self.file, self.encoding)?,
-            realm,
             mode: self.mode,
             replace: self.replace,
-            source,
-            opened: None,
-            survey: Survey::default(),
-        };
-        if let Some(rejects) = &self.rejects {
-            refuse_same_file(&self.file, rejects)?;
-            refuse_other_content(rejects)?;
+            restore: self.restore,
+            rejects: self.rejects.clone(),
+            write_mapping: self.write_mapping.clone(),
+            edits: self.edits.clone(),
+            foreign: self.foreign.clone(),
         }
-        if let Source::File { .. } = input.source {
-            let records = input.open()?;
-            records.check_encoding(&self.file)?;
-            input.opened = Some(records);
-        }
-        input.survey.is_foreign = !matches!(input.origin, Origin::Holdfast);
-        if let Some(mapping) = input.origin.mapping().filter(|_| input.opened.is_some()) {
-            input.survey = Survey::of(input.open()?, mapping, self)?;
-        }
-        Ok(input)
+    }
+
+    fn rules(&self, input: &Input, global: &Global) -> Result<Rules, Failure> {
+        let (parent, realm) = (global.realm_name(), input.realm.as_ref());
+        Ok(Rules::of(
+            parent,
+            self.mode,
+            self.restore,
+            self.why.context(),
+            realm,
+        )?)
     }
 
     fn options(&self, global: &Global, import_id: RequestId) -> ImportOptions {
@@ -166,24 +136,13 @@ impl Import {
 
     /// What to take from each record.
     fn wanted(&self, input: &mut Input, global: &Global) -> Result<Wanted, Failure> {
-        let rules = (self.mode == Mode::Mirror).then(|| Rules::of(self, global, input.realm.as_ref()));
-        Ok(Wanted {
-            fields: if self.restore || self.mode.mirrors() {
-                Take::All
-            } else {
-                Take::State
-            },
-            survey: std::mem::take(&mut input.survey),
-            mode: self.mode,
-            stops_at_doubt: self.mode.mirrors() || input.origin.mapping().is_some_and(Mapping::is_confirmed),
-            rules: rules.transpose()?,
-            edits: self.edits.clone(),
-        })
+        let rules = (self.mode == Mode::Mirror).then(|| self.rules(input, global));
+        Ok(input.wanted(rules.transpose()?))
     }
 
-    fn progress(&self, input: &Input, global: &Global) -> Progress {
+    fn progress(&self, input: &Input, global: &Global) -> Box<Progress> {
         let visible = is_visible(global.output, self.no_progress);
-        Progress::new(input.source.bytes(), visible)
+        Box::new(Progress::new(input.source.bytes(), visible))
     }
 
     /// The end of a complete import, which fails if lines were rejected.
@@ -191,7 +150,7 @@ impl Import {
         // A stream shows only now that it lacks a field. With a mapping file, it may be a few
         // changes.
         if let Some(mapping) = origin.mapping().filter(|_| is_special(&self.file))
-            && let Err(mut failure) = survey::check_met(mapping)
+            && let Err(mut failure) = survey::check_met(mapping).map_err(Failure::from)
         {
             if !mapping.is_confirmed() {
                 failure.exit = Exit::PartlyRejected;
@@ -199,72 +158,41 @@ impl Import {
             }
             note!("warning: {}", failure.message);
         }
-        if rejected == 0 {
-            return Ok(());
-        }
-        let why = match self.mode {
-            Mode::Compare => format!(
-                "{} or cannot be compared",
-                counted(rejected, "line differs", "lines differ")
-            ),
-            _ => format!("{} rejected", counted(rejected, "line was", "lines were")),
-        };
-        let failure = Failure::new(Exit::PartlyRejected, why);
-        let list = self.rejects.as_deref().filter(|path| !is_special(path));
-        let place = list.map(|path| format!("they are in {}", path.display()));
-        let suggestion = self.foreign.suggestion(&self.file, self.encoding);
-        let hints: Vec<String> = suggestion.into_iter().chain(place).collect();
-        Err(match hints.is_empty() {
-            true => failure,
-            false => failure.hint(hints.join("; ")),
+        require_none(rejected, &self.reading())
+    }
+}
+
+/// Fails if lines were rejected.
+pub(super) fn require_none(rejected: u64, reading: &Reading) -> Result<(), Failure> {
+    if rejected == 0 {
+        return Ok(());
+    }
+    let why = match reading.mode {
+        Mode::Compare => format!(
+            "{} or cannot be compared",
+            counted(rejected, "line differs", "lines differ")
+        ),
+        _ => format!("{} rejected", counted(rejected, "line was", "lines were")),
+    };
+    let failure = Failure::new(Exit::PartlyRejected, why);
+    let list = reading.rejects.as_deref().filter(|path| !is_special(path));
+    let place = list.map(|path| format!("they are in {}", path.display()));
+    let suggestion = reading.foreign.suggestion(&reading.file, reading.encoding);
+    let hints: Vec<String> = suggestion.into_iter().chain(place).collect();
+    Err(match hints.is_empty() {
+        true => failure,
+        false => failure.hint(hints.join("; ")),
+    })
+}
+
+/// Prints the summary, and returns [`holdfast_import::Summary::rejected`].
+fn finish(report: &mut Report, format: Format, again: bool) -> Result<u64, Failure> {
+    report
+        .finish(again, |summary, done| {
+            output::result(format, &summary.document, || summary.text.clone())
+                .map_err(|failure| failure.after(done))
         })
-    }
-}
-
-/// The file or stream to import.
-struct Input {
-    path: PathBuf,
-    encoding: Option<NamedEncoding>,
-    origin: Origin,
-    /// The realm, if it is needed and known.
-    realm: Option<v1::Realm>,
-    mode: Mode,
-    /// Whether rows of a table may replace whole accounts.
-    replace: bool,
-    source: Source,
-    /// The accounts, if this is a file.
-    opened: Option<Records>,
-    survey: Survey,
-}
-
-impl Input {
-    /// Opens the file or stream, and refuses a table that does not fit the mode.
-    fn open(&self) -> Result<Records, Failure> {
-        let records = Records::open_from(&self.path, self.encoding, self.origin.clone());
-        let records =
-            records.map_err(|error| with_own_options(error.into(), &self.path, std::env::args_os()))?;
-        self.mode.checked(records, self.replace)
-    }
-
-    /// What the index of an account counts: lines or items.
-    fn unit(&self) -> &'static str {
-        match &self.opened {
-            Some(records) if records.are_items() => "item",
-            _ => "line",
-        }
-    }
-
-    /// The accounts. If the meaning of a table's columns was guessed, `say` gets the guesses.
-    fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Failure> {
-        let records = match self.opened.take() {
-            Some(records) => records,
-            None => self.open()?,
-        };
-        if let Some(meanings) = records.meanings() {
-            say(meanings);
-        }
-        Ok(records)
-    }
+        .map(|summary| summary.rejected)
 }
 
 /// Runs the command.
@@ -289,15 +217,16 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     import.edits.check(import.mode)?;
     let client = global.client()?;
     let realm = match import.dry_run || import.mode.mirrors() || import.foreign.is_given() {
-        true => import.mode.realm(&client, global).await?,
+        true => realm::read(import.mode, &client, global).await?,
         false => None,
     };
-    let input = import.open(realm)?;
+    let mut input = Input::open(import.reading(), realm)?;
+    input.survey(Vec::new(), &|text| note!("{text}"))?;
     let origin = input.origin.clone();
     if import.dry_run {
         return import.end(dry_run::run(import, global, input).await?, &origin);
     }
-    let generation = import.mode.generation(input.realm.as_ref())?;
+    let generation = realm::generation(import.mode, input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
     // An id that was given is compared with the file, too, if it is stored beside it.
     let id_file = (is_file && !compares)
@@ -376,9 +305,9 @@ async fn send(
         report.doubt_input();
     }
     let received = Box::pin(results::receive(&mut events, &report, &barring)).await;
-    received.map_err(|failure| import.foreign.explain(failure))?;
+    received.map_err(|failure| results::explain(failure, import.foreign.has_credentials()))?;
     let mut report = report.lock();
-    report.finish(global.output, import.import_id.is_some())
+    finish(&mut report, global.output, import.import_id.is_some())
 }
 
 fn window(text: &str) -> Result<usize, String> {

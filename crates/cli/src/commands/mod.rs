@@ -16,6 +16,7 @@ pub(crate) mod identifier;
 pub(crate) mod import;
 pub(crate) mod item;
 pub(crate) mod key;
+pub(crate) mod load;
 pub(crate) mod move_users;
 pub(crate) mod purpose;
 pub(crate) mod realm;

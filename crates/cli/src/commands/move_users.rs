@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use holdfast_moving::Move;
 use serde_json::json;
 
+use super::load::NewNode;
 use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::Signals;
@@ -31,6 +32,15 @@ enum Step {
     Check,
     /// Print the SQL that creates the queue, the triggers and the fence.
     Setup,
+    /// Make a new cluster's first node from the view, as `holdfast load` does from a file. That is
+    /// much faster than the copy of `run`. Use it after the SQL of `setup`.
+    Load {
+        #[command(flatten)]
+        node: NewNode,
+        /// The realm once more. It allows the move to give up the cluster that it has had so far.
+        #[arg(long, value_name = "REALM")]
+        confirm: Option<String>,
+    },
     /// Copy all users, and keep both sides equal. It must run for verify, switch and back.
     Run {
         /// The realm once more. It allows the move to overwrite a realm that has had accounts,
@@ -80,6 +90,13 @@ enum Step {
     },
 }
 
+impl MoveUsers {
+    /// Whether the command has work for all cores.
+    pub(crate) fn compares_all(&self) -> bool {
+        matches!(self.step, Step::Check | Step::Verify { .. })
+    }
+}
+
 /// Runs the command.
 pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Failure> {
     let notify = |message: &str| note!("{}", show::printable(message));
@@ -100,6 +117,13 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
         Step::Setup => {
             let sql = moving.setup().await?;
             output::result(format, &json!({ "sql": sql }), || sql.clone())
+        }
+        Step::Load { node, confirm } => {
+            let confirm = confirm.clone().unwrap_or_default();
+            let load = move |order| holdfast_load::from_view(order, &moving, &confirm);
+            Box::pin(node.fill(global, node.realm(global, None)?, load))
+                .await
+                .map(drop)
         }
         Step::Run { confirm } => {
             let mut signals = Signals::install()?;

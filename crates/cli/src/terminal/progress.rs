@@ -4,9 +4,10 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use holdfast_types::one_or_many;
+pub(crate) use holdfast_types::thousands;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::terminal::output::Format;
+use crate::terminal::output::{self, Format};
 
 /// Whether to show progress: only to people, on a terminal, and not with `--no-progress`.
 pub(crate) fn is_visible(format: Format, no_progress: bool) -> bool {
@@ -78,11 +79,6 @@ impl Progress {
         self.accounts as f64 / self.started.elapsed().as_secs_f64().max(0.001)
     }
 
-    /// Time since the start.
-    pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
-    }
-
     /// Prints a line above the bar, or just prints it if there is no bar.
     pub(crate) fn say(&self, text: &str) {
         if self.bar.is_hidden() {
@@ -107,33 +103,31 @@ impl Progress {
     }
 }
 
-/// `1234567` as `1,234,567`.
-pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
+impl holdfast_import::Screen for Progress {
+    fn say(&self, text: &str) {
+        self.say(text);
     }
-    out
+
+    fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String {
+        output::table(head, rows)
+    }
+
+    fn resume_at(&self, bytes: u64) {
+        self.resume_at(bytes);
+    }
+
+    fn settled(&mut self, accepted: bool, bytes: u64) {
+        self.settled(accepted, bytes);
+    }
+
+    fn finish(&self) {
+        self.finish();
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn thousands_are_grouped() {
-        assert_eq!(
-            ["0", "999", "1,000", "1,234,567"],
-            [0, 999, 1_000, 1_234_567]
-                .map(thousands)
-                .each_ref()
-                .map(String::as_str)
-        );
-    }
 
     #[test]
     fn progress_is_counted_without_a_terminal() {

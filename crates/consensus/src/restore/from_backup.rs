@@ -51,13 +51,16 @@ const MARK_EVERY: u64 = 100;
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The directory has the data of a node, which is unchanged.
-    #[error("the directory already belongs to node {node} of cluster {cluster}; restore into an empty one")]
+    #[error("the directory already belongs to node {node} of cluster {cluster}; use an empty one")]
     InUse {
         /// The node.
         node: NodeId,
         /// Its cluster.
         cluster: ClusterId,
     },
+    /// Another kind of command has begun to fill the directory.
+    #[error("the directory has an unfinished {0}; complete that, or use an empty directory")]
+    Unfinished(&'static str),
     /// The disk is too small.
     #[error(transparent)]
     NoRoom(#[from] NoRoom),
@@ -93,7 +96,7 @@ pub enum RestoreError {
 /// The row that says that all rows of a backup are in the directory, and how far they are checked.
 #[derive(Message)]
 #[prost(skip_debug)]
-struct Mark {
+pub(super) struct Mark {
     /// Names the backup.
     #[prost(string, tag = "1")]
     source: String,
@@ -106,10 +109,25 @@ struct Mark {
     /// Whether all rows were equal. From then on, a replay may change them.
     #[prost(bool, tag = "4")]
     is_equal: bool,
+    /// Set instead of all else if the directory has an unfinished [load](super::from_tables).
+    #[prost(bytes = "vec", tag = "5")]
+    pub(super) load: Vec<u8>,
 }
 
 impl Mark {
-    fn key(shard: ShardId) -> Bytes {
+    pub(super) fn read(engine: &dyn Engine, shard: ShardId) -> Result<Option<Self>, EngineError> {
+        let stored = engine.view().get(Family::RaftMeta, &Mark::key(shard))?;
+        Ok(stored.and_then(|stored| Mark::decode(stored).ok()))
+    }
+
+    pub(super) fn of_load(load: Vec<u8>) -> Self {
+        Mark {
+            load,
+            ..Mark::default()
+        }
+    }
+
+    pub(super) fn key(shard: ShardId) -> Bytes {
         Bytes::copy_from_slice(&RowKind::Restoring.prefix(shard))
     }
 
@@ -172,8 +190,10 @@ impl Restoration {
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
         refuse_a_node(&*engine)?;
-        let stored = engine.view().get(Family::RaftMeta, &Mark::key(shard))?;
-        let mark = stored.and_then(|stored| Mark::decode(stored).ok());
+        let mark = Mark::read(&*engine, shard)?;
+        if mark.as_ref().is_some_and(|mark| !mark.load.is_empty()) {
+            return Err(RestoreError::Unfinished("load"));
+        }
         let (mark, loading) = match mark.filter(|mark| mark.source == source) {
             Some(mark) => {
                 reached!("restore.rows-were-loaded");
@@ -305,15 +325,7 @@ impl Loading {
         source: &str,
         disk_bytes: u64,
     ) -> Result<Self, RestoreError> {
-        let unfinished = Identity {
-            cluster_id: [0; 16],
-            node_id: 0,
-            directory: [0; 16],
-            format: UNFINISHED,
-        };
-        let mut batch = Batch::default();
-        batch.put(Family::RaftMeta, keys::identity(), codec::encode(&unfinished));
-        engine.write(batch)?;
+        engine.write(unfinished())?;
         Mark::remove(&**engine, shard).await?;
         // The rows of another backup may take the space that this one needs.
         for family in Family::STATE {
@@ -396,8 +408,21 @@ impl Restored {
     }
 }
 
+/// The batch after which no node starts with the directory.
+pub(super) fn unfinished() -> Batch {
+    let unfinished = Identity {
+        cluster_id: [0; 16],
+        node_id: 0,
+        directory: [0; 16],
+        format: UNFINISHED,
+    };
+    let mut batch = Batch::default();
+    batch.put(Family::RaftMeta, keys::identity(), codec::encode(&unfinished));
+    batch
+}
+
 /// Returns an error if the directory belongs to a node.
-fn refuse_a_node(engine: &dyn Engine) -> Result<(), RestoreError> {
+pub(super) fn refuse_a_node(engine: &dyn Engine) -> Result<(), RestoreError> {
     let Some(stored) = engine.view().get(Family::RaftMeta, &keys::identity())? else {
         return Ok(());
     };
@@ -433,6 +458,7 @@ mod tests {
             rows: 7,
             read_back: vec![8],
             is_equal: true,
+            load: Vec::new(),
         };
         assert_eq!(mark.encode_to_vec(), b"\x0a\x01s\x10\x07\x1a\x01\x08\x20\x01");
     }

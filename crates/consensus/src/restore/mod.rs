@@ -2,12 +2,14 @@
 //!
 //! `state_export` and `applied_log` read the state and the log for a backup. `from_backup` loads
 //! such a state into an empty data directory, and `replay` brings it to a later moment. `recovery`
-//! starts from the directory of a surviving node instead. Both ways end in `new_cluster`.
+//! starts from the directory of a surviving node instead, and `from_tables` from the rows of a
+//! load. All ways end in `new_cluster`.
 
 pub(crate) mod amend;
 pub(crate) mod applied_log;
 pub(crate) mod bookmark;
 pub(crate) mod from_backup;
+pub(crate) mod from_tables;
 pub(crate) mod new_cluster;
 pub(crate) mod recovery;
 pub(crate) mod replay;

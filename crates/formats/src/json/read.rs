@@ -14,11 +14,17 @@ pub(crate) fn account(text: &str) -> Result<AccountJson, String> {
         return Err("this is not a JSON object, as in {\"account_id\":\"ada\"}".to_owned());
     }
     numbers::check_account(text).map_err(|why| of_field(&why))?;
+    // Tracking the path copies each name, so only a text with an error is read that way.
+    let mut account = serde_json::from_str(text).or_else(|_| with_paths(text))?;
+    check_name(&mut account).map_err(|why| of_field(&why))?;
+    Ok(account)
+}
+
+fn with_paths(text: &str) -> Result<AccountJson, String> {
     let mut parser = serde_json::Deserializer::from_str(text);
-    let mut account: AccountJson =
+    let account =
         serde_path_to_error::deserialize(&mut parser).map_err(|error| parser_message(&error, false))?;
     parser.end().map_err(|error| not_json(&error))?;
-    check_name(&mut account).map_err(|why| of_field(&why))?;
     Ok(account)
 }
 

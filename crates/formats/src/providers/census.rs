@@ -157,7 +157,7 @@ impl Census {
             }
         }
         for remark in &rest.remarks {
-            self.facts_of(&remark.field).add(remark.why);
+            self.facts_of(&remark.field).add(&remark.why);
         }
         for lost in &rest.lost {
             self.facts_of(&lost.field).add("a credential is lost");

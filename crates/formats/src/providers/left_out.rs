@@ -1,9 +1,11 @@
 //! The data of a user of another program that is not part of the Holdfast account: credentials,
 //! which are stored separately, and what the summary has to say about the other data.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use holdfast_types::{FieldViolation, counted};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::credential::Credential;
@@ -28,13 +30,13 @@ const EXAMPLE_MAX: usize = 24;
 const SECRET: &str = "(secret)";
 
 /// A value that was left out or changed.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Remark {
     pub(super) field: String,
     /// The form of a value that was left out, such as `xxxx@xxxxxxx.xxx`, without its content.
     /// `None` if the value was changed.
     pub(super) example: Option<String>,
-    pub(super) why: &'static str,
+    pub(super) why: Cow<'static, str>,
     /// Whether the account lacks something that the mapping has asked for.
     pub(super) is_loss: bool,
 }
@@ -123,7 +125,7 @@ impl Rest {
         self.remarks.push(Remark {
             field,
             example,
-            why,
+            why: why.into(),
             is_loss,
         });
     }
@@ -175,7 +177,9 @@ pub struct Tally {
 
 /// For each field and reason, the count and an example.
 #[derive(Default)]
-pub struct Counts(BTreeMap<(String, &'static str), (u64, Option<String>)>);
+pub struct Counts(BTreeMap<FieldAndReason, (u64, Option<String>)>);
+
+type FieldAndReason = (String, Cow<'static, str>);
 
 impl Tally {
     /// Counts the remarks about one record.
@@ -185,7 +189,7 @@ impl Tally {
                 Some(_) => &mut self.left_out,
                 None => &mut self.changed,
             };
-            let mut key = (remark.field.clone(), remark.why);
+            let mut key = (remark.field.clone(), remark.why.clone());
             if counts.len() >= FIELDS_MAX && !counts.contains_key(&key) {
                 OTHERS.clone_into(&mut key.0);
             }
@@ -199,7 +203,7 @@ impl Counts {
     pub fn table(&self) -> Option<(&'static [&'static str], Vec<Vec<String>>)> {
         let rows = self.0.iter().map(|((field, why), (count, example))| {
             let cells = [field.clone(), count.to_string()].into_iter();
-            cells.chain(example.clone()).chain([(*why).to_owned()]).collect()
+            cells.chain(example.clone()).chain([why.to_string()]).collect()
         });
         let header: &[&str] = match self.0.values().next()? {
             (_, Some(_)) => &["FIELD", "COUNT", "FORM", "REASON"],

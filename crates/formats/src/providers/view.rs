@@ -120,7 +120,7 @@ impl View {
             } else {
                 &mut remarks
             };
-            list.push(FieldViolation::new(&remark.field, remark.why));
+            list.push(FieldViolation::new(&remark.field, &*remark.why));
         }
         let hash = rest.password_field.and_then(|name| row[self.0.position(&name)?]);
         Ok(Converted {

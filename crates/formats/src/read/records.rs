@@ -110,7 +110,8 @@ impl Records {
         providers::writer(&records.fields())
     }
 
-    fn of(
+    /// Like [`open_from`](Self::open_from), for an input that is open. `name` is for messages.
+    pub fn of(
         name: String,
         input: Box<dyn Read + Send>,
         encoding: Option<NamedEncoding>,
@@ -290,6 +291,11 @@ impl Records {
     /// Whether records are numbered separately, because the text is not one record per line.
     pub fn are_items(&self) -> bool {
         self.parser.form == Form::Items
+    }
+
+    /// How many bytes of the input have been read. That is a little more than the records so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.text.bytes_read()
     }
 
     /// The next record, or `None` at the end.

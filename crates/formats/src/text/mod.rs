@@ -25,7 +25,7 @@ pub(crate) const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
 const STDIN: &str = "standard input";
 
 /// Opens a file or standard input. Also returns its name for messages.
-pub(crate) fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), Error> {
+pub fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), Error> {
     if is_stdin(path) {
         return Ok((STDIN.to_owned(), Box::new(std::io::stdin())));
     }

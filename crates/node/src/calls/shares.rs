@@ -187,7 +187,7 @@ mod tests {
             requests_per_second_max,
             stored_bytes_max: 0,
         };
-        let mut realm = realms::fresh(RealmId::default_realm()).unwrap();
+        let mut realm = holdfast_storage::schema::founding::fresh_realm(RealmId::default_realm()).unwrap();
         realm.config.share = share(whole);
         realm.config.caller_shares.insert("*".into(), share(each));
         realm

@@ -22,7 +22,7 @@ pub(crate) async fn found_realm(writer: &Writer) -> Result<(), Failure> {
     let mut has_level = false;
     let founding = if unlucky!("founding.at-level-1") {
         // The simulation imitates clusters whose upgrade is unfinished.
-        realms::found_default(1, 1)
+        schema::founding::default_realm(1, 1)
     } else if unlucky!("founding.at-last-release") {
         feature_level::raise(
             &writer.shard,
@@ -31,7 +31,7 @@ pub(crate) async fn found_realm(writer: &Writer) -> Result<(), Failure> {
         )
         .await?;
         has_level = true;
-        realms::found_default(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
+        schema::founding::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
     } else {
         // A new cluster has no earlier release to go back to. With the level of this release, no
         // member stores identifiers by the rules of 0.1.0.
@@ -44,7 +44,7 @@ pub(crate) async fn found_realm(writer: &Writer) -> Result<(), Failure> {
             Err(failure) => return Err(failure),
         };
         has_level = oldest_normalizer == NORMALIZER_VERSION;
-        realms::found_default(oldest_normalizer, FEATURE_LEVEL)
+        schema::founding::default_realm(oldest_normalizer, FEATURE_LEVEL)
     };
     match founding {
         Ok(mut mutation) => {

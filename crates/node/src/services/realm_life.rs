@@ -147,7 +147,7 @@ fn create(
             format!("the operating system provides no random numbers: {error}"),
         )
     };
-    let mut realm = realms::fresh(request.realm.clone()).map_err(no_keys)?;
+    let mut realm = schema::founding::fresh_realm(request.realm.clone()).map_err(no_keys)?;
     let (rules_of, rules) = &request.details;
     if let Some(model) = rules_of {
         realm.config = realms::by_name(shard, view, model)?.value.config.clone();

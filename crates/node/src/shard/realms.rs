@@ -1,20 +1,15 @@
-//! Finds realms by number or name, and makes new ones.
+//! Finds realms by number or name.
 
 use std::sync::Arc;
 
 use holdfast_accounts::Versioned;
-use holdfast_accounts::normalize::NORMALIZER_VERSION;
-use holdfast_machine::{Expect, Mutation};
 use holdfast_storage::engine::{EngineError, View};
-use holdfast_storage::schema;
-use holdfast_types::{ClaimKey, Realm, RealmConfig, RealmId, RealmNumber, Usage};
+pub(crate) use holdfast_storage::schema::founding::DEFAULT;
+use holdfast_types::{Realm, RealmId, RealmNumber};
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::base::failure::Failure;
 use crate::shard::Shard;
-
-/// The number of the realm that exists from the start.
-pub(crate) const DEFAULT: RealmNumber = RealmNumber(1);
 
 /// The realm with this number.
 pub(crate) fn by_number(
@@ -87,47 +82,4 @@ pub(crate) fn even_if_deleted(
         Reason::RealmNotFound,
         format!("there is no realm {name}"),
     ))
-}
-
-/// The proposal that creates the default realm, with new keys, and records with which feature level
-/// the cluster was created. It has no effect if the realm exists. For `oldest_normalizer`, see
-/// [`Realm`].
-pub(crate) fn found_default(
-    oldest_normalizer: u32,
-    feature_level: u32,
-) -> Result<Mutation, getrandom::Error> {
-    let realm = Realm {
-        oldest_normalizer,
-        ..fresh(RealmId::default_realm())?
-    };
-    let mut mutation = schema::realm::mutation(&realm, Expect::Absent);
-    mutation.writes.push(schema::founding::write(feature_level));
-    // Then all members run this release, which counts every account.
-    if oldest_normalizer == NORMALIZER_VERSION {
-        mutation
-            .writes
-            .extend(schema::usage::set_base(DEFAULT, Usage::default()).writes);
-    }
-    Ok(mutation)
-}
-
-/// A realm with new keys and the default rules. It has the number of the default realm.
-pub(crate) fn fresh(id: RealmId) -> Result<Realm, getrandom::Error> {
-    let mut slot_key = [0; 32];
-    let mut claim_key = [0; 32];
-    getrandom::fill(&mut slot_key)?;
-    getrandom::fill(&mut claim_key)?;
-    Ok(Realm {
-        id,
-        number: DEFAULT,
-        slot_key,
-        claim_keys: vec![ClaimKey {
-            id: 1,
-            key: claim_key,
-        }],
-        config: RealmConfig::default(),
-        revision: 1,
-        oldest_normalizer: NORMALIZER_VERSION,
-        deletion: None,
-    })
 }

@@ -7,16 +7,60 @@
 //! release without them. The row is written together with the default realm, and never changes.
 
 use bytes::Bytes;
-use holdfast_machine::Write;
-use holdfast_types::{Family, Feature, RowKind};
+use holdfast_accounts::normalize::NORMALIZER_VERSION;
+use holdfast_machine::{Expect, Mutation, Write};
+use holdfast_types::{ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Usage};
 
-use super::{Damaged, SHARD, bytes, message, row};
+use super::{Damaged, SHARD, bytes, message, realm, row, usage};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Founding;
 const FAMILY: Family = KIND.family();
 const KEY: [u8; 5] = KIND.prefix(SHARD);
+
+/// The number of the realm that exists from the start.
+pub const DEFAULT: RealmNumber = RealmNumber(1);
+
+/// The proposal that creates the default realm, with new keys, and records with which feature level
+/// the cluster was created. It has no effect if the realm exists. For `oldest_normalizer`, see
+/// [`Realm`].
+pub fn default_realm(oldest_normalizer: u32, feature_level: u32) -> Result<Mutation, getrandom::Error> {
+    let realm = Realm {
+        oldest_normalizer,
+        ..fresh_realm(RealmId::default_realm())?
+    };
+    let mut mutation = realm::mutation(&realm, Expect::Absent);
+    mutation.writes.push(write(feature_level));
+    // Then all members run this release, which counts every account.
+    if oldest_normalizer == NORMALIZER_VERSION {
+        mutation
+            .writes
+            .extend(usage::set_base(DEFAULT, Usage::default()).writes);
+    }
+    Ok(mutation)
+}
+
+/// A realm with new keys and the default rules. It has the number of the default realm.
+pub fn fresh_realm(id: RealmId) -> Result<Realm, getrandom::Error> {
+    let mut slot_key = [0; 32];
+    let mut claim_key = [0; 32];
+    getrandom::fill(&mut slot_key)?;
+    getrandom::fill(&mut claim_key)?;
+    Ok(Realm {
+        id,
+        number: DEFAULT,
+        slot_key,
+        claim_keys: vec![ClaimKey {
+            id: 1,
+            key: claim_key,
+        }],
+        config: RealmConfig::default(),
+        revision: 1,
+        oldest_normalizer: NORMALIZER_VERSION,
+        deletion: None,
+    })
+}
 
 /// The write that records the level.
 pub fn write(feature_level: u32) -> Write {

@@ -34,7 +34,7 @@ pub fn read(view: &dyn View, realm: RealmNumber) -> Result<bool, EngineError> {
 
 /// The write that the first create adds. It needs no guard: if several accounts are created at
 /// once, they all write the same row.
-pub(super) fn write(realm: RealmNumber) -> Write {
+pub fn write(realm: RealmNumber) -> Write {
     row::put(KIND, key(realm), Bytes::new())
 }
 

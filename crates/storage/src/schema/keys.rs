@@ -48,9 +48,19 @@ impl Keys {
         self.earlier_verifier_keys.push(earlier);
     }
 
-    /// Replaces keys that are lost, and begins to [give up](super::give_up) the secrets. `wrapped`
-    /// has the seed of `receipt_key`, and then a new data key.
-    pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) {
+    /// The keys of a cluster whose rows are sealed from the start. `wrapped` is as for
+    /// [`give_up`](Self::give_up).
+    pub fn first(receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) -> Self {
+        let mut keys = Keys {
+            verifier_key: receipt_key.verifier_key(),
+            resealed: true,
+            ..Keys::default()
+        };
+        keys.replace_all(wrapped, now);
+        keys
+    }
+
+    fn replace_all(&mut self, wrapped: Vec<Wrapped>, now: Millis) {
         self.generation += 1;
         if self.current().map(u32::from) == Some(self.id_of_generation()) {
             self.generation += 1;
@@ -63,6 +73,12 @@ impl Keys {
             create_time_ms: now.0,
         };
         self.keys = ids.into_iter().zip(wrapped).map(stored).collect();
+    }
+
+    /// Replaces keys that are lost, and begins to [give up](super::give_up) the secrets. `wrapped`
+    /// has the seed of `receipt_key`, and then a new data key.
+    pub fn give_up(&mut self, receipt_key: &ReceiptKey, wrapped: Vec<Wrapped>, now: Millis) {
+        self.replace_all(wrapped, now);
         self.replace_verifier_key(receipt_key.verifier_key());
         self.proposed.clear();
         self.proposed_verifier_key.clear();

@@ -162,7 +162,10 @@ pub(super) fn failed(error: BackupError) -> Failure {
         | BackupError::LogGap { .. }
         | BackupError::LogEnds { .. }
         | BackupError::Restore(
-            RestoreError::InUse { .. } | RestoreError::NoRoom(_) | RestoreError::FeatureLevel { .. },
+            RestoreError::InUse { .. }
+            | RestoreError::Unfinished(_)
+            | RestoreError::NoRoom(_)
+            | RestoreError::FeatureLevel { .. },
         )
         | BackupError::Replay(ReplayError::OtherHistory { .. }) => Exit::Conflict,
         BackupError::Store { .. } => match error.trouble() {
@@ -220,7 +223,10 @@ pub(super) async fn open_engine(directory: &Path) -> Result<Arc<dyn Engine>, Fai
 }
 
 /// The same with this much memory.
-async fn open_engine_with(directory: &Path, memory_budget_bytes: u64) -> Result<Arc<dyn Engine>, Failure> {
+pub(super) async fn open_engine_with(
+    directory: &Path,
+    memory_budget_bytes: u64,
+) -> Result<Arc<dyn Engine>, Failure> {
     let options = engine_options(directory, memory_budget_bytes);
     let opened = tokio::task::spawn_blocking(move || RocksEngine::open(options)).await;
     let opened = opened.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
@@ -245,7 +251,7 @@ fn document(place: &Place, manifest: &Manifest) -> Value {
 }
 
 /// The new cluster, according to the configuration of its first node.
-fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
+pub(super) fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Failure> {
     let cluster_id = config.cluster_id();
     if cluster_id.to_string() == old_cluster_id {
         return Err(Failure::usage(format!(
@@ -267,7 +273,7 @@ fn new_cluster(config: &Config, old_cluster_id: &str) -> Result<NewCluster, Fail
 
 /// Refuses the id of a cluster that has run, as far as the configured place knows. A restore that
 /// is repeated after the loss of a disk would otherwise split that cluster.
-async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
+pub(super) async fn check_id_is_new(config: &Config) -> Result<(), Failure> {
     let Some(place) = config.ledger_place() else {
         return Ok(());
     };

@@ -5,14 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use holdfast_client::{Client, ImportEvent, ImportOptions, new_request_id, v1};
+use holdfast_import::BARRED;
 use holdfast_types::AccountId;
 use parking_lot::Mutex;
 
 use crate::terminal::exit::Failure;
-
-/// What a rejection says about a barred account.
-pub(super) const BARRED: &str =
-    "If the account exists, it is restricted and has no credentials until a valid line follows";
 
 pub(super) struct Barring {
     client: Client,

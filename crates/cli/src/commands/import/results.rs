@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_client::{ClientError, Import, ImportEvent};
+use holdfast_import::Report;
 use parking_lot::Mutex;
 use tonic::Code;
 
 use super::barring::Barring;
-use super::report::Report;
 use crate::terminal::exit::{Exit, Failure};
 
 /// Waits for the first event, which says where the import continues. The report must know it before
@@ -21,7 +21,7 @@ pub(super) async fn begin(
         Some(Ok(ImportEvent::Resumed { after_index })) => {
             resume_after.store(after_index, Ordering::Relaxed);
             let mut report = report.lock();
-            return report.begin(after_index).map(|()| after_index);
+            return Ok(report.begin(after_index).map(|()| after_index)?);
         }
         Some(Err(error)) => Failure::from(error),
         Some(Ok(ImportEvent::Result(_))) | None => {
@@ -46,14 +46,14 @@ pub(super) async fn receive(
                 }
                 let settled = lock().settled(result);
                 if let Err(failure) = settled {
-                    break Some(failure);
+                    break Some(failure.into());
                 }
             }
             Some(Ok(ImportEvent::Resumed { .. })) => {}
             Some(Err(error)) => break Some(failure_of(error)),
             None => {
                 let failure = lock().take_failure();
-                break failure.or_else(|| lock().check_end().err());
+                break failure.or_else(|| lock().check_end().err()).map(Failure::from);
             }
         }
     };
@@ -80,11 +80,49 @@ fn stopped(report: &Mutex<Report>, mut failure: Failure) -> Failure {
     failure
 }
 
+/// Says what to do if the import has ended because the cluster does not store credentials, or
+/// not those of this caller.
+pub(super) fn explain(failure: Failure, has_credentials: bool) -> Failure {
+    let error = failure.cause.as_ref().filter(|_| has_credentials);
+    let first = match error {
+        Some(error) if error.reason == "ROLE_MISSING" => {
+            "ask an operator for the missing role (`holdfast access set`)"
+        }
+        Some(error) if error.reason == "UPGRADE_UNFINISHED" || error.code == Code::Unimplemented => {
+            "finish the upgrade (`holdfast cluster upgrade`)"
+        }
+        _ => return failure,
+    };
+    failure.hint(format!(
+        "{first} and run the same command again, or add --without-credentials"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use holdfast_client::Outcome;
 
     use super::*;
+
+    #[test]
+    fn an_import_can_do_without_credentials_that_the_cluster_refuses() {
+        let hint = |has_credentials, code, reason: &str| {
+            let mut error = ClientError::local(code, "scripted", Outcome::Unknown);
+            error.reason = reason.to_owned();
+            explain(error.into(), has_credentials).hint.unwrap_or_default()
+        };
+        for (code, reason) in [
+            (Code::Unimplemented, ""),
+            (Code::FailedPrecondition, "UPGRADE_UNFINISHED"),
+            (Code::PermissionDenied, "ROLE_MISSING"),
+        ] {
+            let hinted = hint(true, code, reason);
+            assert!(hinted.contains("--without-credentials"), "{hinted}");
+            assert!(!hint(false, code, reason).contains("--without-credentials"));
+        }
+        let other = hint(true, Code::Unavailable, "NO_LEADER");
+        assert!(!other.contains("--without-credentials"), "{other}");
+    }
 
     #[test]
     fn a_missing_role_is_denied_although_earlier_items_may_have_been_imported() {

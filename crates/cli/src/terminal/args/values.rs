@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_formats::json;
+pub(crate) use holdfast_import::pair;
 use jiff::ZonedDateTime;
 use jiff::civil::Time;
 use prost_types::Timestamp;
@@ -84,14 +85,6 @@ pub(crate) fn since(text: &str) -> Result<Timestamp, String> {
 /// Parses the name of a field, such as `attributes.tier`. Such names have no capitals.
 pub(crate) fn field_name(text: &str) -> Result<String, String> {
     not_empty(text.trim()).map(|name| name.to_lowercase())
-}
-
-/// Parses `name=value`, for labels and attributes.
-pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(format!("`{text}` is not name=value")),
-    }
 }
 
 /// Parses a text that must not be empty. An empty one usually comes from a shell variable that is

@@ -1,26 +1,16 @@
 //! Reads the accounts that the lines of a dry run name from the cluster.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use holdfast_client::{CallOptions, Client, v1};
-use holdfast_types::{Account, AccountId};
+use holdfast_import::dry_run::{Accounts, key};
+use holdfast_types::AccountId;
 use holdfast_wire::convert::accounts;
 use holdfast_wire::status::Problem;
 use tokio::runtime::Handle;
 
-use crate::commands::import::mode::lacks_realm;
+use crate::commands::import::realm::lacks_realm;
 use crate::terminal::exit::{Exit, Failure};
-
-/// Accounts by their [`key`].
-pub(super) type Accounts = HashMap<String, Account>;
-
-/// One spelling for each account, because the case of a UUID does not matter.
-pub(super) fn key(id: &AccountId) -> String {
-    match id.other_spellings().is_empty() {
-        true => id.as_str().to_owned(),
-        false => id.as_str().to_lowercase(),
-    }
-}
 
 /// The realm to read from.
 pub(super) struct Existing {

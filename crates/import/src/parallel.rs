@@ -12,11 +12,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
+use holdfast_formats::Error;
 use holdfast_formats::read::{Found, Record, Records};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::terminal::exit::{Exit, Failure};
 
 /// Maximum number of records that a worker takes at once.
 const TAKEN_MAX: usize = 128;
@@ -35,7 +34,7 @@ pub(super) type Room = OwnedSemaphorePermit;
 pub(super) fn read<T: Send + 'static>(
     records: Records,
     convert: impl Fn(Record, Room) -> T + Send + Sync + 'static,
-) -> impl Iterator<Item = Result<T, Failure>> {
+) -> impl Iterator<Item = Result<T, Error>> {
     let workers = thread::available_parallelism()
         .map_or(1, usize::from)
         .min(WORKERS_MAX);
@@ -61,7 +60,7 @@ pub(super) fn read<T: Send + 'static>(
 }
 
 /// Finds records up to the end of the input, or until the workers have ended.
-fn find_all(mut records: Records, workers: &SyncSender<(Found, Room)>) -> Result<(), Failure> {
+fn find_all(mut records: Records, workers: &SyncSender<(Found, Room)>) -> Result<(), Error> {
     let memory = Arc::new(Semaphore::new(BYTES_MAX));
     while let Some(found) = records.find_next()? {
         let room = memory
@@ -93,16 +92,15 @@ fn take<F, R>(
 }
 
 /// A thread that has panicked must not look like the end of the input.
-fn crashed() -> Failure {
-    Failure::new(
-        Exit::Internal,
-        "reading the input failed because of a bug in Holdfast",
-    )
+fn crashed() -> Error {
+    Error::internal("reading the input failed because of a bug in Holdfast")
 }
 
 #[cfg(test)]
 mod tests {
     use holdfast_formats::providers::Origin;
+
+    use holdfast_formats::ErrorKind;
 
     use super::*;
 
@@ -127,6 +125,6 @@ mod tests {
     #[test]
     fn a_panic_is_a_failure_and_not_the_end() {
         let found = read(records(10), |record, _| assert_ne!(record.line, 19));
-        assert_eq!(found.last().unwrap().unwrap_err().exit, Exit::Internal);
+        assert_eq!(found.last().unwrap().unwrap_err().kind, ErrorKind::Internal);
     }
 }

@@ -4,7 +4,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::*;
-use crate::terminal::output::Format;
+
+struct Dark;
+
+impl Screen for Dark {
+    fn say(&self, _text: &str) {}
+
+    fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String {
+        format!("{head:?} {rows:?}")
+    }
+}
+
+fn finish(report: &mut Report, again: bool) -> u64 {
+    report.finish::<Error>(again, |_, _| Ok(())).unwrap().rejected
+}
 
 fn pending(line: u64, wrong: Option<&str>) -> Pending {
     Pending {
@@ -31,8 +44,13 @@ fn pending(line: u64, wrong: Option<&str>) -> Pending {
 fn report(import_id: RequestId, rejects: Option<&Path>) -> Report {
     let places: Vec<&Path> = rejects.into_iter().collect();
     let saved = SavedProgress::open(import_id, &places);
-    let progress = Progress::new(Some(100), false);
-    Report::new(import_id, "line", rejects.map(Path::to_owned), saved, progress)
+    Report::new(
+        import_id,
+        "line",
+        rejects.map(Path::to_owned),
+        saved,
+        Box::new(Dark),
+    )
 }
 
 fn result(line: u64, code: i32) -> v1::ImportItemResult {
@@ -69,7 +87,7 @@ fn rejections_are_listed_in_the_order_of_the_file() {
     report.settled(result(2, 6)).unwrap();
     report.settled(result(4, 0)).unwrap();
     assert!(report.settled(result(4, 0)).is_err(), "no line has two results");
-    assert_eq!(report.finish(Format::Json, false).unwrap(), 3);
+    assert_eq!(finish(&mut report, false), 3);
     let text = std::fs::read_to_string(&path).unwrap();
     let entries: Vec<Value> = text
         .lines()
@@ -97,7 +115,7 @@ fn a_rejection_that_could_not_be_listed_is_reported_again_by_the_next_run() {
     let import_id = holdfast_client::new_request_id();
     let saved = SavedProgress::open(import_id, &[&file]);
     let full = Some(PathBuf::from("/dev/full"));
-    let mut report = Report::new(import_id, "line", full, saved, Progress::new(None, false));
+    let mut report = Report::new(import_id, "line", full, saved, Box::new(Dark));
     report.begin(0).unwrap();
     report.read(pending(1, None));
     let earlier = report.saved.noted.checked_sub(Duration::from_secs(1));
@@ -121,7 +139,7 @@ fn without_a_file_only_the_first_rejections_are_printed() {
     }
     let more = report.more_unlisted().unwrap();
     assert_eq!(more, "… and 1,234 more; use --rejects FILE to list all of them");
-    assert_eq!(report.finish(Format::Json, false).unwrap(), PRINTED_MAX + 1_234);
+    assert_eq!(finish(&mut report, false), PRINTED_MAX + 1_234);
 }
 
 /// A run without stored progress receives all results again. Results that are older than the
@@ -141,7 +159,7 @@ fn a_forgotten_result_is_not_a_rejection() {
     report.settled(result(2, 6)).unwrap();
     report.settled(result(3, 0)).unwrap();
     assert!(report.summary(1, 1).contains("lines up to 1 were completed"));
-    assert_eq!(report.finish(Format::Json, true).unwrap(), 1);
+    assert_eq!(finish(&mut report, true), 1);
 }
 
 #[test]
@@ -193,7 +211,7 @@ fn rejections_of_earlier_runs_are_counted() {
     first.read(pending(1, Some("no JSON")));
     first.read(pending(2, None));
     first.settled(result(2, 0)).unwrap();
-    assert_eq!(first.finish(Format::Json, true).unwrap(), 1);
+    assert_eq!(finish(&mut first, true), 1);
 
     for _ in 0..2 {
         let mut again = report(import_id, Some(&path));
@@ -201,12 +219,12 @@ fn rejections_of_earlier_runs_are_counted() {
         again.begin(2).unwrap();
         again.passed_over(&pending(1, Some("no JSON")));
         again.passed_over(&pending(2, None));
-        assert_eq!(again.finish(Format::Json, true).unwrap(), 1);
+        assert_eq!(finish(&mut again, true), 1);
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 1);
     }
     let mut last = report(import_id, Some(&path));
     last.begin(2).unwrap();
-    last.finish(Format::Json, false).unwrap();
+    finish(&mut last, false);
     assert_eq!(
         std::fs::read_dir(directory.path()).unwrap().count(),
         1,

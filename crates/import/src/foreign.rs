@@ -6,19 +6,17 @@ use std::sync::{Arc, LazyLock};
 use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
+use holdfast_formats::Error;
 use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, Program, Service};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::NamedEncoding;
-use tonic::Code;
 
 use super::source::is_special;
 use super::survey::Shared;
-use crate::terminal::args::pair;
-use crate::terminal::exit::Failure;
 
 /// Which program wrote the file.
 #[derive(Debug, Clone, Default, Args)]
-pub(super) struct Foreign {
+pub struct Foreign {
     /// Import the users that another service has exported.
     ///
     /// What was left out or changed is listed at the end, or before anything is written with
@@ -147,12 +145,12 @@ impl ValueEnum for Writer {
 
 impl Foreign {
     /// Whether another program wrote the file.
-    pub(super) fn is_given(&self) -> bool {
+    pub fn is_given(&self) -> bool {
         self.from.is_some()
     }
 
     /// Refuses a mapping file for a service, whose fields have fixed meanings.
-    fn refuse_service(&self) -> Result<(), Failure> {
+    fn refuse_service(&self) -> Result<(), Error> {
         let Some(Writer::Service(service, _)) = self.from else {
             return Ok(());
         };
@@ -160,32 +158,32 @@ impl Foreign {
             "--from {} has no mapping file, because it knows the service's fields",
             service.name()
         );
-        Err(Failure::usage(what).hint("name your own fields with --map, or use --from json or csv"))
+        Err(Error::invalid(what).hint("name your own fields with --map, or use --from json or csv"))
     }
 
     /// Checks that a mapping for `file` can be written to `draft`, before the whole file is read.
-    pub(super) fn check_draft(&self, file: &Path, draft: &Path) -> Result<(), Failure> {
+    pub(super) fn check_draft(&self, file: &Path, draft: &Path) -> Result<(), Error> {
         self.refuse_service()?;
         if is_special(file) || is_special(draft) {
-            return Err(Failure::usage(
+            return Err(Error::invalid(
                 "--write-mapping reads and writes files, not streams",
             ));
         }
         if draft.exists() {
             let what = format!("{} exists, and may have your decisions", draft.display());
-            return Err(Failure::usage(what).hint("name another file, or delete this one first"));
+            return Err(Error::invalid(what).hint("name another file, or delete this one first"));
         }
         Ok(())
     }
 
     /// How the file is read for this realm.
-    pub(super) fn mapping(&self, realm: Option<&v1::Realm>) -> Result<Mapping, Failure> {
+    pub(super) fn mapping(&self, realm: Option<&v1::Realm>) -> Result<Mapping, Error> {
         let mut mapping = match &self.mapping {
             Some(file) => {
                 self.refuse_service()?;
                 Mapping::load(file)?
             }
-            None => Mapping::new(&self.maps).map_err(Failure::usage)?,
+            None => Mapping::new(&self.maps).map_err(Error::invalid)?,
         };
         if let Some(mut rules) = realm.and_then(|realm| realm.config.clone()) {
             // Services write a number with which a user logs in with its country code.
@@ -196,7 +194,7 @@ impl Foreign {
         }
         mapping.users_in = self.users_in.clone().or(mapping.users_in.take());
         for (name, value) in &self.hash_settings {
-            mapping.add_hash_setting(name, value).map_err(Failure::usage)?;
+            mapping.add_hash_setting(name, value).map_err(Error::invalid)?;
         }
         mapping.without_credentials = self.without_credentials;
         Ok(mapping)
@@ -208,12 +206,12 @@ impl Foreign {
         mut mapping: Mapping,
         file: &Path,
         encoding: Option<NamedEncoding>,
-    ) -> Result<Origin, Failure> {
+    ) -> Result<Origin, Error> {
         let Some(writer) = self.from else {
             return Ok(Origin::Holdfast);
         };
         match (writer, mapping.field_of_tables()) {
-            (Writer::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Failure::usage(
+            (Writer::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Error::invalid(
                 "--from json needs --mapping for a stream, whose paths are not known in advance",
             )
             .hint("save the stream or a part of it, and draft one with --dry-run --write-mapping FILE")),
@@ -225,14 +223,14 @@ impl Foreign {
             (Writer::Service(service, _), None) => Ok(Origin::Service(service, Arc::new(mapping))),
             (Writer::Service(service, _), Some(field)) => {
                 let what = format!("--map {field} cannot be combined with --from {}", service.name());
-                Err(Failure::usage(what).hint("it is for --from csv and json"))
+                Err(Error::invalid(what).hint("it is for --from csv and json"))
             }
         }
     }
 
     /// What to do about rejected lines if a service seems to have written the file, but the command
     /// does not say so.
-    pub(super) fn suggestion(&self, file: &Path, encoding: Option<NamedEncoding>) -> Option<String> {
+    pub fn suggestion(&self, file: &Path, encoding: Option<NamedEncoding>) -> Option<String> {
         if self.from.is_some() || is_special(file) {
             return None;
         }
@@ -243,30 +241,12 @@ impl Foreign {
     }
 
     /// Whether another program's credentials are stored.
-    fn has_credentials(&self) -> bool {
+    pub fn has_credentials(&self) -> bool {
         self.from.is_some() && !self.without_credentials
     }
 
-    /// Says what to do if the import has ended because the cluster does not store credentials, or
-    /// not those of this caller.
-    pub(super) fn explain(&self, failure: Failure) -> Failure {
-        let error = failure.cause.as_ref().filter(|_| self.has_credentials());
-        let first = match error {
-            Some(error) if error.reason == "ROLE_MISSING" => {
-                "ask an operator for the missing role (`holdfast access set`)"
-            }
-            Some(error) if error.reason == "UPGRADE_UNFINISHED" || error.code == Code::Unimplemented => {
-                "finish the upgrade (`holdfast cluster upgrade`)"
-            }
-            _ => return failure,
-        };
-        failure.hint(format!(
-            "{first} and run the same command again, or add --without-credentials"
-        ))
-    }
-
     /// The options that decide how the file is read, as one word. Empty if there are none.
-    pub(super) fn word(&self, mapping: Option<&Mapping>) -> String {
+    pub fn word(&self, mapping: Option<&Mapping>) -> String {
         let Some(writer) = self.from else {
             return String::new();
         };
@@ -288,38 +268,21 @@ impl Foreign {
     }
 }
 
+/// Parses `name=value`, as the value of an option.
+pub fn pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err(format!("`{text}` is not name=value")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use holdfast_client::{ClientError, Outcome};
 
     use super::*;
 
     fn writer(name: &str) -> Option<Writer> {
         Some(Writer::from_str(name, false).unwrap())
-    }
-
-    #[test]
-    fn an_import_can_do_without_credentials_that_the_cluster_refuses() {
-        let hint = |from, code, reason: &str| {
-            let mut error = ClientError::local(code, "scripted", Outcome::Unknown);
-            error.reason = reason.to_owned();
-            let foreign = Foreign {
-                from,
-                ..Foreign::default()
-            };
-            foreign.explain(error.into()).hint.unwrap_or_default()
-        };
-        for (code, reason) in [
-            (Code::Unimplemented, ""),
-            (Code::FailedPrecondition, "UPGRADE_UNFINISHED"),
-            (Code::PermissionDenied, "ROLE_MISSING"),
-        ] {
-            let hinted = hint(writer("auth0"), code, reason);
-            assert!(hinted.contains("--without-credentials"), "{hinted}");
-            assert!(!hint(None, code, reason).contains("--without-credentials"));
-        }
-        let other = hint(writer("auth0"), Code::Unavailable, "NO_LEADER");
-        assert!(!other.contains("--without-credentials"), "{other}");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::Stream;
 use holdfast_client::v1;
+use holdfast_formats::Error;
 use holdfast_formats::json::{self, Take};
 use holdfast_formats::read::{Parser, Record, Records};
 use holdfast_types::AccountId;
@@ -15,17 +16,16 @@ use tokio::sync::mpsc;
 use super::Mode;
 use super::dry_run::Rules;
 use super::edits::{self, Edits};
-use super::parallel::{self, Room};
+use super::parallel;
 use super::repeated::FirstRows;
 use super::report::{Pending, Report};
 use super::survey::Survey;
-use crate::terminal::exit::Failure;
 
 /// Maximum number of records read ahead.
 const AHEAD: usize = 1_024;
 
 /// What an import takes from each record.
-pub(super) struct Wanted {
+pub struct Wanted {
     /// Which of the states and times in the record are used.
     pub(super) fields: Take,
     /// What the whole file says about its records. Empty if it was not read in advance.
@@ -39,13 +39,13 @@ pub(super) struct Wanted {
 }
 
 /// A record, and the item to send if the record is valid.
-type Read = (Pending, Option<v1::ImportItem>);
+pub type Read = (Pending, Option<v1::ImportItem>);
 
 /// The items of the input that `open` returns. Every record, valid or not, is first added to
 /// `report`. Records up to `resume_after` are skipped. That value is set before the first item is
 /// requested.
-pub(super) fn items(
-    open: impl FnOnce() -> Result<Records, Failure> + Send + 'static,
+pub fn items(
+    open: impl FnOnce() -> Result<Records, Error> + Send + 'static,
     wanted: Wanted,
     report: Arc<Mutex<Report>>,
     resume_after: Arc<AtomicU64>,
@@ -61,7 +61,7 @@ pub(super) fn items(
     });
     futures::stream::unfold(
         receiver,
-        move |mut receiver: mpsc::Receiver<Result<Read, Failure>>| {
+        move |mut receiver: mpsc::Receiver<Result<Read, Error>>| {
             let (report, resume_after) = (report.clone(), resume_after.clone());
             async move {
                 loop {
@@ -92,28 +92,40 @@ pub(super) fn items(
 
 /// The records with their items, in order. A record's memory counts until its [`Pending`] is
 /// dropped.
-pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item = Result<Read, Failure>> {
-    let (are_items, mode) = (records.are_items(), wanted.mode);
-    let mut first_rows =
-        (mode != Mode::Patch && !mode.mirrors() && wanted.survey.is_foreign).then(FirstRows::default);
-    let parser = records.parser();
+pub(super) fn read_all(records: Records, wanted: Wanted) -> impl Iterator<Item = Result<Read, Error>> {
+    let (are_items, parser, mut repeats) = (records.are_items(), records.parser(), wanted.repeats());
     let converted = parallel::read(records, move |record, room| {
-        if let Some(doubt) = record.rest.doubts.first().filter(|_| wanted.stops_at_doubt) {
-            let failure = Failure::usage(format!("line {}: {}", record.line, doubt.message));
-            return Err(failure.hint("the import has stopped before this line"));
-        }
-        let read = item(record, room, &wanted, are_items);
-        Ok(match &wanted.rules {
-            Some(rules) => for_mirror(read, rules, &parser),
-            None => read,
-        })
+        let (mut pending, item) = wanted.convert(record, &parser, are_items)?;
+        pending._room = Some(room);
+        Ok((pending, item))
     });
-    converted
-        .map(Result::flatten)
-        .map(move |read| match &mut first_rows {
-            Some(first_rows) => read.map(|read| unless_repeated(read, first_rows, mode)),
+    converted.map(move |read| read.flatten().map(&mut repeats))
+}
+
+impl Wanted {
+    /// Converts a record. `are_items` is [`Records::are_items`]. Fails if no more may be imported.
+    pub fn convert(&self, record: Record, parser: &Parser, are_items: bool) -> Result<Read, Error> {
+        if let Some(doubt) = record.rest.doubts.first().filter(|_| self.stops_at_doubt) {
+            let error = Error::invalid(format!("line {}: {}", record.line, doubt.message));
+            return Err(error.hint("the import has stopped before this line"));
+        }
+        let read = item(record, self, are_items);
+        Ok(match &self.rules {
+            Some(rules) => for_mirror(read, rules, parser),
             None => read,
         })
+    }
+
+    /// The check for users with several rows. It must get all rows of such a user, in their order.
+    pub fn repeats(&self) -> impl FnMut(Read) -> Read + use<> {
+        let mode = self.mode;
+        let mut first_rows =
+            (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign).then(FirstRows::default);
+        move |read| match &mut first_rows {
+            Some(first_rows) => unless_repeated(read, first_rows, mode),
+            None => read,
+        }
+    }
 }
 
 /// Sends a line that cannot be imported as unreadable. It may have a ban or a new password, so its
@@ -163,7 +175,7 @@ fn unless_repeated((mut pending, item): Read, first_rows: &mut FirstRows, mode: 
 }
 
 /// Converts a record to an item, or rejects it.
-fn item(record: Record, room: Room, wanted: &Wanted, are_items: bool) -> Read {
+fn item(record: Record, wanted: &Wanted, are_items: bool) -> Read {
     let (mut rest, take) = (record.rest, wanted.fields);
     let mut shared = None;
     let revision = record
@@ -216,7 +228,7 @@ fn item(record: Record, room: Room, wanted: &Wanted, are_items: bool) -> Read {
         }),
         lost_credentials: rest.lost,
         remarks: if sent.is_some() { rest.remarks } else { Vec::new() },
-        _room: Some(room),
+        _room: None,
     };
     (pending, item.ok())
 }

@@ -1,21 +1,36 @@
 //! The summary at the end of an import.
 
-use holdfast_types::{counted, one_or_many};
+use holdfast_formats::Error;
+use holdfast_types::{counted, one_or_many, thousands};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Mode, Report};
-use crate::terminal::exit::Failure;
-use crate::terminal::output::{self, Format};
-use crate::terminal::progress::thousands;
+
+/// The result of a whole input.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Summary {
+    /// For programs.
+    pub document: Value,
+    /// For people.
+    pub text: String,
+    /// The number of records that all runs of this import have rejected.
+    pub rejected: u64,
+}
 
 impl Report {
-    /// Prints the summary. Returns the number of records rejected in all runs of this import. If
-    /// `again`, the same import may be run once more, so the number is stored for that run.
-    pub(in crate::commands::import) fn finish(
+    /// Ends the report. `show` gets the summary and what is done. If it fails, the progress stays
+    /// stored. If `again`, the same import may be run once more, and that run gets the counts.
+    pub fn finish<E: From<Error>>(
         &mut self,
-        format: Format,
         again: bool,
-    ) -> Result<u64, Failure> {
+        show: impl FnOnce(&Summary, &str) -> Result<(), E>,
+    ) -> Result<Summary, E> {
+        if let Some(rejects) = &mut self.rejects {
+            rejects
+                .sync()
+                .map_err(|error| Error::io("the file for rejected lines", &error))?;
+        }
         self.stop();
         self.warn();
         let rejected: u64 = self.rejected.values().sum();
@@ -33,7 +48,7 @@ impl Report {
             "rejected_by_reason": self.rejected,
             "rejected_earlier": earlier,
             "resumed_after_line": self.resumed_after,
-            "elapsed_ms": self.progress.elapsed().as_millis() as u64,
+            "elapsed_ms": self.began.elapsed().as_millis() as u64,
         });
         for (name, counts) in [
             ("left_out", &self.remarks.left_out),
@@ -61,14 +76,18 @@ impl Report {
             document["dry_run"] = Value::from(true);
             done = "the dry run is complete";
         }
-        output::result(format, &document, || self.summary(accepted, rejected))
-            .map_err(|failure| failure.after(done))?;
+        let summary = Summary {
+            document,
+            text: self.summary(accepted, rejected),
+            rejected: rejected + earlier,
+        };
+        show(&summary, done)?;
         if again && rejected + earlier > 0 {
             self.note(self.last_index);
         } else {
             self.saved.forget();
         }
-        Ok(rejected + earlier)
+        Ok(summary)
     }
 
     fn warn(&self) {
@@ -111,8 +130,8 @@ impl Report {
             thousands(accepted),
             parts.join(", "),
             thousands(rejected),
-            self.progress.elapsed().as_secs_f64(),
-            self.progress.rate()
+            self.began.elapsed().as_secs_f64(),
+            (accepted + rejected) as f64 / self.began.elapsed().as_secs_f64().max(0.001)
         );
         if self.mode == Mode::Compare {
             text = format!("{} equal, {} not", thousands(accepted), thousands(rejected));
@@ -164,7 +183,7 @@ impl Report {
             ("These had an effect or were changed", &self.remarks.changed),
         ] {
             if let Some((head, rows)) = counts.table() {
-                text.push_str(&format!("\n{title}:\n{}", output::table(head, rows)));
+                text.push_str(&format!("\n{title}:\n{}", self.progress.table(head, rows)));
             }
         }
         if !self.plain_columns.is_empty() {

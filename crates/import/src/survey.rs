@@ -5,19 +5,18 @@
 //! who gets one. A stream cannot be read twice: there, each line with such a field is rejected, and
 //! the first user gets an identifier.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use clap::ValueEnum;
+use holdfast_formats::Error;
 use holdfast_formats::files;
 use holdfast_formats::json::{AccountJson, AttributeForm};
 use holdfast_formats::providers::{Census, Doubt, Mapping, Rest};
 use holdfast_formats::read::{Record, Records};
 
-use super::{Import, parallel};
-use crate::terminal::exit::Failure;
+use crate::{Reading, parallel};
 
 /// Maximum number of doubtful fields that the message names.
 const DOUBTS_MAX: usize = 30;
@@ -40,6 +39,7 @@ pub(super) struct Survey {
     shared: Shared,
     /// Only hashes of identifiers and ids are kept, because the file may be very large.
     hasher: RandomState,
+    /// For each identifier that several accounts have.
     holders: HashMap<u64, Holder>,
 }
 
@@ -49,12 +49,37 @@ struct Holder {
     index: u64,
     line: u64,
     account: u64,
-    /// Whether it has verified the identifier, and whether it needs it: a user who logs in at
-    /// another provider does not.
-    right: (bool, bool),
-    /// Whether another account has the identifier, too.
-    is_shared: bool,
+    is_verified: bool,
 }
+
+/// A record's claim to an identifier. Sorting brings those to one identifier together, best first.
+pub type Claim = [u64; 5];
+
+/// Sorts the claims of a whole file.
+pub trait Sort {
+    /// Adds a claim.
+    fn add(&mut self, claim: Claim) -> Result<(), Error>;
+
+    /// Visits all claims in ascending order.
+    fn visit(self, each: impl FnMut(Claim)) -> Result<(), Error>;
+}
+
+impl Sort for Vec<Claim> {
+    fn add(&mut self, claim: Claim) -> Result<(), Error> {
+        self.push(claim);
+        Ok(())
+    }
+
+    fn visit(mut self, each: impl FnMut(Claim)) -> Result<(), Error> {
+        self.sort_unstable();
+        self.into_iter().for_each(each);
+        Ok(())
+    }
+}
+
+/// The bits of a claim's rank. A user who logs in at another provider does not need the identifier.
+const UNVERIFIED: u64 = 2;
+const NOT_NEEDED: u64 = 1;
 
 /// An identifier of a record that goes to another one.
 pub(super) struct Taken {
@@ -66,8 +91,14 @@ pub(super) struct Taken {
 
 impl Survey {
     /// Reads all records, and writes the mapping file if that is asked for.
-    pub(super) fn of(records: Records, mapping: &Mapping, import: &Import) -> Result<Survey, Failure> {
-        let shared = import.foreign.shared_identifiers;
+    pub(super) fn of(
+        records: Records,
+        mapping: &Mapping,
+        reading: &Reading,
+        mut claims: impl Sort,
+        say: &dyn Fn(&str),
+    ) -> Result<Survey, Error> {
+        let shared = reading.foreign.shared_identifiers;
         let mut survey = Survey {
             is_foreign: true,
             shared,
@@ -94,20 +125,20 @@ impl Survey {
                 }
             }
             // A mirror gets each line, because the account must not keep its old rights.
-            if !import.mode.mirrors() || shared == Shared::Attribute {
-                survey.add(&record);
+            if !reading.mode.mirrors() || shared == Shared::Attribute {
+                survey.add(&record, &mut claims)?;
             }
         }
         if !is_empty {
             check_met(mapping)?;
         }
-        if let Some(draft) = &import.write_mapping {
-            write_mapping(census.as_ref(), draft)?;
+        if let Some(draft) = &reading.write_mapping {
+            write_mapping(census.as_ref(), draft, say)?;
         }
         let of_all = census.iter().flat_map(Census::doubts).map(|doubt| (None, doubt));
         let doubts: Vec<_> = doubts.into_values().chain(of_all).collect();
         if !doubts.is_empty() {
-            return Err(stopped(&import.file, doubts).hint(match census {
+            return Err(stopped(&reading.file, doubts).hint(match census {
                 _ if mapping.is_confirmed() => "complete the mapping file",
                 Some(_) => {
                     "settle each field with such an option, or all in a file: --dry-run --write-mapping FILE"
@@ -115,8 +146,7 @@ impl Survey {
                 None => "run the command again with such an option for each field",
             }));
         }
-        survey.holders.retain(|_, holder| holder.is_shared);
-        survey.holders.shrink_to_fit();
+        survey.keep_shared(claims)?;
         Ok(survey)
     }
 
@@ -128,28 +158,40 @@ impl Survey {
         }
     }
 
-    fn add(&mut self, record: &Record) {
-        let Ok(account) = &record.account else { return };
-        let needs_it = account.identifiers.iter().all(|one| one.kind != "external");
+    fn add(&self, record: &Record, all: &mut impl Sort) -> Result<(), Error> {
+        let Ok(account) = &record.account else {
+            return Ok(());
+        };
+        let has_provider = account.identifiers.iter().any(|one| one.kind == "external");
+        let own = self.account(record.index, account);
         let claims = account.identifiers.iter().zip(&record.rest.claims);
         for (identifier, claim) in claims.filter(|(_, claim)| !claim.is_empty()) {
-            let new = Holder {
-                index: record.index,
-                line: record.line,
-                account: self.account(record.index, account),
-                right: (identifier.verification.is_some(), needs_it),
-                is_shared: false,
-            };
-            match self.holders.entry(self.hasher.hash_one(claim)) {
-                Entry::Vacant(place) => drop(place.insert(new)),
-                Entry::Occupied(place) => {
-                    let holder = place.into_mut();
-                    let is_shared = holder.is_shared || holder.account != new.account;
-                    let best = if new.right > holder.right { new } else { *holder };
-                    *holder = Holder { is_shared, ..best };
+            let rank = UNVERIFIED * u64::from(identifier.verification.is_none())
+                + NOT_NEEDED * u64::from(has_provider);
+            all.add([self.hasher.hash_one(claim), rank, record.index, record.line, own])?;
+        }
+        Ok(())
+    }
+
+    fn keep_shared(&mut self, all: impl Sort) -> Result<(), Error> {
+        let mut best: Option<(u64, Holder)> = None;
+        all.visit(|[identifier, rank, index, line, account]| match best {
+            Some((held, holder)) if held == identifier => {
+                if holder.account != account {
+                    self.holders.insert(identifier, holder);
                 }
             }
-        }
+            _ => {
+                let is_verified = rank & UNVERIFIED == 0;
+                let holder = Holder {
+                    index,
+                    line,
+                    account,
+                    is_verified,
+                };
+                best = Some((identifier, holder));
+            }
+        })
     }
 
     /// Deals with the identifiers of a record that go to other records. Returns one that it still
@@ -180,8 +222,8 @@ impl Survey {
             return None;
         }
         let identifier = &account.identifiers[at];
-        let why = match holder.right {
-            (true, _) if identifier.verification.is_none() => " and has verified it",
+        let why = match holder.is_verified {
+            true if identifier.verification.is_none() => " and has verified it",
             _ if holder.index > index => " and has no other provider to log in with",
             _ => "",
         };
@@ -201,27 +243,29 @@ impl Survey {
 }
 
 /// Fails if an assigned field was in no record. A mistyped bar would let its people in.
-pub(super) fn check_met(mapping: &Mapping) -> Result<(), Failure> {
+pub fn check_met(mapping: &Mapping) -> Result<(), Error> {
     let unmet = mapping.unmet();
     if unmet.is_empty() {
         return Ok(());
     }
     Err(
-        Failure::usage(format!("no user has the field {}", unmet.join(", ")))
+        Error::invalid(format!("no user has the field {}", unmet.join(", ")))
             .hint("nothing was imported; correct its spelling, or remove it from --map or the mapping file"),
     )
 }
 
 /// Writes the mapping file. Fails if a person has to decide about a column.
-fn write_mapping(census: Option<&Census>, path: &Path) -> Result<(), Failure> {
+fn write_mapping(census: Option<&Census>, path: &Path, say: &dyn Fn(&str)) -> Result<(), Error> {
     let census =
-        census.ok_or_else(|| Failure::usage("the input is empty, so there is no mapping to write"))?;
-    files::create(path, census.text().as_bytes()).map_err(|error| Failure::io(path.display(), &error))?;
+        census.ok_or_else(|| Error::invalid("the input is empty, so there is no mapping to write"))?;
+    files::create(path, census.text().as_bytes()).map_err(|error| Error::io(path.display(), &error))?;
     let (name, undecided) = (path.display(), census.undecided());
-    note!("wrote {name}; check each line, and then use --mapping {name}");
+    say(&format!(
+        "wrote {name}; check each line, and then use --mapping {name}"
+    ));
     match undecided.is_empty() {
         true => Ok(()),
-        false => Err(Failure::usage(format!(
+        false => Err(Error::invalid(format!(
             "{name} needs your decision about {}",
             undecided.join(", ")
         ))),
@@ -229,7 +273,7 @@ fn write_mapping(census: Option<&Census>, path: &Path) -> Result<(), Failure> {
 }
 
 /// The failure for doubts, each with the first line that has it.
-fn stopped(file: &Path, mut doubts: Vec<(Option<u64>, Doubt)>) -> Failure {
+fn stopped(file: &Path, mut doubts: Vec<(Option<u64>, Doubt)>) -> Error {
     doubts.sort_by_key(|(line, _)| *line);
     let mut what = format!(
         "{} has fields whose meaning is not certain; nothing was imported",
@@ -247,5 +291,5 @@ fn stopped(file: &Path, mut doubts: Vec<(Option<u64>, Doubt)>) -> Failure {
     if doubts.len() > DOUBTS_MAX {
         what.push_str("\n  … and more, which the next run names");
     }
-    Failure::usage(what)
+    Error::invalid(what)
 }

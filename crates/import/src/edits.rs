@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use clap::Args;
 use holdfast_accounts::is_attribute_name;
 use holdfast_client::v1;
+use holdfast_formats::Error;
 use holdfast_formats::json::AccountJson;
-use holdfast_types::{Account, counted};
+use holdfast_types::{Account, counted, thousands};
 use serde_json::{Value, json};
 
 use super::Mode;
-use crate::terminal::exit::Failure;
-use crate::terminal::progress::thousands;
 
-#[derive(Debug, Clone, Args)]
-pub(super) struct Edits {
+/// What a line does to an account that exists, besides its mode.
+#[derive(Debug, Clone, Default, Args)]
+pub struct Edits {
     /// With `--mode upsert` or `patch`: reject a line whose account has changed since it was
     /// exported. Each line needs the `etag` or the `revision` of its export.
     #[arg(long)]
@@ -27,18 +27,18 @@ pub(super) struct Edits {
 
 impl Edits {
     /// Refuses options that this mode has no use for.
-    pub(super) fn check(&self, mode: Mode) -> Result<(), Failure> {
+    pub fn check(&self, mode: Mode) -> Result<(), Error> {
         if self.if_unchanged && !matches!(mode, Mode::Upsert | Mode::Patch) {
-            return Err(Failure::usage("--if-unchanged needs --mode upsert or patch"));
+            return Err(Error::invalid("--if-unchanged needs --mode upsert or patch"));
         }
         if !self.remove_attribute.is_empty() && mode != Mode::Patch {
-            return Err(Failure::usage("--remove-attribute needs --mode patch"));
+            return Err(Error::invalid("--remove-attribute needs --mode patch"));
         }
         Ok(())
     }
 
     /// The options without spaces, so that a resumed import can be checked for the same ones.
-    pub(super) fn word(&self) -> String {
+    pub fn word(&self) -> String {
         let condition = if self.if_unchanged { "+if-unchanged" } else { "" };
         self.remove_attribute
             .iter()

@@ -10,19 +10,18 @@ use std::io::{BufReader, Read};
 use std::path::Path;
 
 use holdfast_client::new_request_id;
+use holdfast_formats::Error;
 use holdfast_types::RequestId;
-
-use crate::terminal::exit::Failure;
 
 /// Returns the id of the import that was started with this file, or generates a new one and stores
 /// it before it is used. The stored digest covers the content at that time. Since the index of an
 /// account is its line number, lines may be appended later, but none may change. `reading` names
 /// the options for a file of another program, or is empty.
-pub(super) fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<RequestId, Failure> {
+pub fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<RequestId, Error> {
     let delete = || format!("delete {} to start a new import", path.display());
     match std::fs::read_to_string(path) {
         Ok(text) => {
-            let damaged = |why: String| Failure::usage(format!("{}: {why}", path.display())).hint(delete());
+            let damaged = |why: String| Error::invalid(format!("{}: {why}", path.display())).hint(delete());
             let mut words = text.split_whitespace();
             let id = import_id(words.next().unwrap_or_default()).map_err(damaged)?;
             let (length, digest) = words
@@ -36,7 +35,7 @@ pub(super) fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<
                      --if-unchanged or --remove-attribute"
                 );
                 return Err(
-                    Failure::usage(what).hint(format!("use them again to resume it, or {}", delete()))
+                    Error::invalid(what).hint(format!("use them again to resume it, or {}", delete()))
                 );
             }
             if beginning(input, length)?.1 != digest {
@@ -44,7 +43,7 @@ pub(super) fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<
                     "{} has changed since import {id} began: its first {length} bytes are different",
                     input.display()
                 );
-                return Err(Failure::usage(what).hint(format!(
+                return Err(Error::invalid(what).hint(format!(
                     "restore the original content to resume that import, or {}",
                     delete()
                 )));
@@ -56,29 +55,29 @@ pub(super) fn remembered_id(path: &Path, input: &Path, reading: &str) -> Result<
             let (length, digest) = beginning(input, u64::MAX)?;
             let saved = format!("{id} {length} {digest} {reading}");
             std::fs::write(path, format!("{}\n", saved.trim_end())).map_err(|error| {
-                Failure::io(path.display(), &error).hint(format!("use --import-id {id} instead"))
+                Error::io(path.display(), &error).hint(format!("use --import-id {id} instead"))
             })?;
             Ok(id)
         }
-        Err(error) => Err(Failure::io(path.display(), &error)),
+        Err(error) => Err(Error::io(path.display(), &error)),
     }
 }
 
 /// Whether this id is stored in the file.
-pub(super) fn is_saved(path: &Path, id: RequestId) -> bool {
+pub fn is_saved(path: &Path, id: RequestId) -> bool {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let saved = text.split_whitespace().next();
     saved.is_some_and(|saved| import_id(saved) == Ok(id))
 }
 
 /// Parses the id of an import.
-pub(super) fn import_id(text: &str) -> Result<RequestId, String> {
+pub fn import_id(text: &str) -> Result<RequestId, String> {
     RequestId::parse(text).map_err(|error| format!("invalid import id: {error}"))
 }
 
 /// The number of bytes at the start of a file, at most `length`, and their BLAKE3 digest in
 /// hexadecimal.
-fn beginning(file: &Path, length: u64) -> Result<(u64, String), Failure> {
+pub fn beginning(file: &Path, length: u64) -> Result<(u64, String), Error> {
     let read = || -> std::io::Result<(u64, String)> {
         let mut hasher = blake3::Hasher::new();
         let mut source = BufReader::with_capacity(1 << 20, File::open(file)?).take(length);
@@ -93,15 +92,16 @@ fn beginning(file: &Path, length: u64) -> Result<(u64, String), Failure> {
             total += count as u64;
         }
     };
-    read().map_err(|error| Failure::io(file.display(), &error))
+    read().map_err(|error| Error::io(file.display(), &error))
 }
 
 #[cfg(test)]
 mod tests {
     use holdfast_formats::files::beside;
 
+    use holdfast_formats::ErrorKind;
+
     use super::*;
-    use crate::terminal::exit::Exit;
 
     #[test]
     fn the_same_file_resumes_its_import() {
@@ -121,7 +121,7 @@ mod tests {
         for other in ["one\n", "one\ntoo\nthree\n", ""] {
             std::fs::write(&file, other).unwrap();
             let refused = remembered_id(&path, &file, "").unwrap_err();
-            assert_eq!(refused.exit, Exit::Usage, "{other:?}");
+            assert_eq!(refused.kind, ErrorKind::Invalid, "{other:?}");
             assert!(
                 refused.message.contains("has changed since import"),
                 "{}",
@@ -129,7 +129,10 @@ mod tests {
             );
         }
         std::fs::write(&path, "damaged").unwrap();
-        assert_eq!(remembered_id(&path, &file, "").unwrap_err().exit, Exit::Usage);
+        assert_eq!(
+            remembered_id(&path, &file, "").unwrap_err().kind,
+            ErrorKind::Invalid
+        );
         std::fs::remove_file(&path).unwrap();
         assert!(!is_saved(&path, first));
         assert_ne!(remembered_id(&path, &file, "").unwrap(), first);

@@ -8,19 +8,19 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_formats::Error;
 use holdfast_formats::files;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::source::is_special;
-use crate::terminal::exit::Failure;
 
 /// Maximum size of an entry, in bytes. Larger than any record, even if each character is escaped.
 const ENTRY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// The list, open for writing.
-pub(crate) struct Rejects {
+pub struct Rejects {
     file: File,
     /// Whether this is a regular file, which can be read and synced.
     regular: bool,
@@ -36,7 +36,7 @@ struct Entry {
 }
 
 /// Refuses a file with other content than rejected records, because the list would replace it.
-pub(crate) fn refuse_other_content(path: &Path) -> Result<(), Failure> {
+pub fn refuse_other_content(path: &Path) -> Result<(), Error> {
     if is_special(path) {
         return Ok(());
     }
@@ -48,7 +48,7 @@ pub(crate) fn refuse_other_content(path: &Path) -> Result<(), Failure> {
     BufReader::new(file)
         .take(ENTRY_BYTES_MAX)
         .read_until(b'\n', &mut first)
-        .map_err(|error| Failure::io(path.display(), &error))?;
+        .map_err(|error| Error::io(path.display(), &error))?;
     if first.is_empty() || is_entry(&first) {
         return Ok(());
     }
@@ -56,7 +56,7 @@ pub(crate) fn refuse_other_content(path: &Path) -> Result<(), Failure> {
         "{} has other content than rejected lines, which --rejects would replace",
         path.display()
     );
-    Err(Failure::usage(what).hint("name another file, or delete this one first"))
+    Err(Error::invalid(what).hint("name another file, or delete this one first"))
 }
 
 /// Whether this is an entry of a list, or its beginning. If an import is killed while it writes,
@@ -73,7 +73,7 @@ impl Rejects {
     /// its report is known to be complete. Those entries are removed, including one that was only
     /// partly written, because their results arrive again. Also returns the number of remaining
     /// entries, by reason.
-    pub(crate) fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
+    pub fn open(path: &Path, after: u64) -> std::io::Result<(Self, BTreeMap<String, u64>)> {
         if is_special(path) {
             let file = match files::output_stream(path)? {
                 Some(stream) => stream,
@@ -104,14 +104,14 @@ impl Rejects {
     }
 
     /// Adds an entry and the record that was rejected.
-    pub(crate) fn write(&mut self, entry: &Value, record: &[u8]) -> std::io::Result<()> {
+    pub fn write(&mut self, entry: &Value, record: &[u8]) -> std::io::Result<()> {
         let mut line = with_input(entry, record);
         line.push('\n');
         self.file.write_all(line.as_bytes())
     }
 
     /// Syncs the list to disk.
-    pub(crate) fn sync(&mut self) -> std::io::Result<()> {
+    pub fn sync(&mut self) -> std::io::Result<()> {
         if self.regular {
             self.file.sync_data()
         } else {
@@ -140,8 +140,9 @@ fn with_input(entry: &Value, record: &[u8]) -> String {
 mod tests {
     use serde_json::json;
 
+    use holdfast_formats::ErrorKind;
+
     use super::*;
-    use crate::terminal::exit::Exit;
 
     #[test]
     fn a_rejected_record_is_written_unchanged() {
@@ -207,7 +208,7 @@ mod tests {
         ] {
             std::fs::write(&path, other).unwrap();
             let refused = refuse_other_content(&path).unwrap_err();
-            assert_eq!(refused.exit, Exit::Usage, "{other}");
+            assert_eq!(refused.kind, ErrorKind::Invalid, "{other}");
         }
     }
 

@@ -1,25 +1,13 @@
-//! The modes of an import, and what each one asks of its input and its realm.
-
-use std::time::Duration;
+//! The modes of an import, and what each one asks of its input.
 
 use clap::ValueEnum;
-use holdfast_client::{CallOptions, Client, ClientError, v1};
+use holdfast_client::v1;
+use holdfast_formats::Error;
 use holdfast_formats::read::Records;
-
-use crate::terminal::args::Global;
-use crate::terminal::exit::{Exit, Failure};
-
-/// How long an import waits for the realm's rules if it can do without them.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-
-/// Whether the cluster says that the realm does not exist.
-pub(super) fn lacks_realm(error: &ClientError) -> bool {
-    matches!(error.reason.as_str(), "REALM_NOT_FOUND" | "REALM_DELETED")
-}
 
 /// What to do with accounts that already exist. They are found by `account_id` only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub(super) enum Mode {
+pub enum Mode {
     /// Reject the line.
     #[default]
     Create,
@@ -53,47 +41,12 @@ impl From<Mode> for v1::ImportMode {
 
 impl Mode {
     /// Whether a line is all that another database has for an account.
-    pub(super) fn mirrors(self) -> bool {
+    pub fn mirrors(self) -> bool {
         matches!(self, Mode::Mirror | Mode::Compare)
     }
 
-    /// Reads the realm. `None` if the cluster does not tell, and this mode can do without it.
-    pub(super) async fn realm(self, client: &Client, global: &Global) -> Result<Option<v1::Realm>, Failure> {
-        let request = v1::GetRealmRequest {
-            name: global.realm_name(),
-            consistency: None,
-        };
-        let options = match self.mirrors() {
-            true => global.call(),
-            false => CallOptions::deadline(PATIENCE),
-        };
-        match client.get_realm(request, &options).await {
-            Ok(answer) => Ok(answer.realm),
-            Err(error) if self.mirrors() || lacks_realm(&error) => Err(error.into()),
-            Err(_) => {
-                note!(
-                    "the cluster does not answer on its admin port, so the lines are read with the usual rules of a realm"
-                );
-                Ok(None)
-            }
-        }
-    }
-
-    /// The generation of the realm's mirror, or 0 if this mode needs none.
-    pub(super) fn generation(self, realm: Option<&v1::Realm>) -> Result<u64, Failure> {
-        match realm.and_then(|realm| realm.mirror.as_ref()) {
-            _ if self != Mode::Mirror => Ok(0),
-            Some(mirror) if !mirror.switched => Ok(mirror.generation),
-            _ => Err(Failure::new(
-                Exit::Conflict,
-                "this realm takes writes itself, so --mode mirror must not overwrite it",
-            )
-            .hint("`holdfast realm mirror --source NAME` makes it a mirror")),
-        }
-    }
-
     /// Refuses a table with which this mode would not do what its user expects.
-    pub(super) fn checked(self, records: Records, replace: bool) -> Result<Records, Failure> {
+    pub(super) fn checked(self, records: Records, replace: bool) -> Result<Records, Error> {
         let mode = match self {
             Mode::Create => return Ok(records),
             Mode::Upsert => "upsert",
@@ -111,7 +64,7 @@ impl Mode {
             } else {
                 "add the column"
             };
-            return Err(Failure::usage(format!(
+            return Err(Error::invalid(format!(
                 "the table has no column account_id, and --mode {mode} finds existing accounts only by it"
             ))
             .hint(match self {
@@ -120,7 +73,7 @@ impl Mode {
             }));
         }
         if self == Mode::Upsert && !replace {
-            return Err(Failure::usage(
+            return Err(Error::invalid(
                 "--mode upsert replaces whole accounts: they would lose everything that the table has no \
                  column for, and a suspended account without its restrictions could be used again",
             )

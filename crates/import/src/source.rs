@@ -3,27 +3,29 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use holdfast_formats::Error;
 use holdfast_formats::files::{is_open_file, is_same_file, is_stdin};
 use holdfast_formats::text::quoted;
 
-use crate::terminal::exit::Failure;
-
 /// The source of the accounts.
-pub(super) enum Source {
+pub enum Source {
     /// A regular file, which can be read again.
-    File { bytes: u64 },
+    File {
+        /// Its size.
+        bytes: u64,
+    },
     /// Standard input, another open file, or a pipe, such as `<(gunzip -c accounts.gz)`.
     Stream,
 }
 
 impl Source {
-    pub(super) fn of(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn of(path: &Path) -> Result<Self, Error> {
         if is_open_file(path) {
             return Ok(Source::Stream);
         }
-        let metadata = std::fs::metadata(path).map_err(|error| Failure::io(path.display(), &error))?;
+        let metadata = std::fs::metadata(path).map_err(|error| Error::io(path.display(), &error))?;
         if metadata.is_dir() {
-            return Err(Failure::usage(format!(
+            return Err(Error::invalid(format!(
                 "{} is a directory; name the file to import",
                 path.display()
             )));
@@ -37,7 +39,8 @@ impl Source {
         })
     }
 
-    pub(super) fn bytes(&self) -> Option<u64> {
+    /// The size, if it is known.
+    pub fn bytes(&self) -> Option<u64> {
         match self {
             Source::File { bytes } => Some(*bytes),
             Source::Stream => None,
@@ -47,19 +50,19 @@ impl Source {
 
 /// Whether the path names a pipe or another special file. A file that does not exist yet is not
 /// special.
-pub(crate) fn is_special(path: &Path) -> bool {
+pub fn is_special(path: &Path) -> bool {
     is_open_file(path) || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file())
 }
 
 /// The file for rejected lines is truncated first, so it must not be the input file under another
 /// name.
-pub(crate) fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Failure> {
+pub fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Error> {
     let input = match is_stdin(input) {
         true => Path::new("/dev/stdin"),
         false => input,
     };
     if is_same_file(input, rejects) {
-        return Err(Failure::usage(format!(
+        return Err(Error::invalid(format!(
             "{} is the input file; writing rejected lines to it would destroy the input",
             rejects.display()
         )));
@@ -70,10 +73,10 @@ pub(crate) fn refuse_same_file(input: &Path, rejects: &Path) -> Result<(), Failu
 /// Gives the command in a hint such as `gunzip -c FILE | holdfast import -` the options of this
 /// one. `command` is this one, which names the input as `file`.
 pub(super) fn with_own_options(
-    mut failure: Failure,
+    mut failure: Error,
     file: &Path,
     command: impl Iterator<Item = OsString>,
-) -> Failure {
+) -> Error {
     let Some(unpack) = failure
         .hint
         .as_ref()
@@ -95,8 +98,9 @@ mod tests {
     use std::fs::File;
     use std::os::fd::AsRawFd;
 
+    use holdfast_formats::ErrorKind;
+
     use super::*;
-    use crate::terminal::exit::Exit;
 
     #[test]
     fn rejected_lines_are_never_written_to_the_input() {
@@ -107,7 +111,10 @@ mod tests {
         std::os::unix::fs::symlink(&file, &soft).unwrap();
         std::fs::hard_link(&file, &hard).unwrap();
         for same in [&file, &soft, &hard] {
-            assert_eq!(refuse_same_file(&file, same).unwrap_err().exit, Exit::Usage);
+            assert_eq!(
+                refuse_same_file(&file, same).unwrap_err().kind,
+                ErrorKind::Invalid
+            );
         }
         std::fs::write(directory.path().join("other"), "one\n").unwrap();
         assert!(refuse_same_file(&file, &directory.path().join("other")).is_ok());
@@ -125,7 +132,7 @@ mod tests {
             "--map",
             "email=E Mail",
         ];
-        let failure = Failure::usage("compressed").hint("gunzip -c a.gz | holdfast import -");
+        let failure = Error::invalid("compressed").hint("gunzip -c a.gz | holdfast import -");
         let failure = with_own_options(
             failure,
             Path::new("a.gz"),

@@ -42,7 +42,7 @@ struct Stored {
 }
 
 /// The stored progress of one import.
-pub(super) struct SavedProgress {
+pub struct SavedProgress {
     import_id: RequestId,
     /// Possible paths of the file, in order of preference.
     places: Vec<PathBuf>,
@@ -54,7 +54,7 @@ pub(super) struct SavedProgress {
 
 impl SavedProgress {
     /// Looks for the stored progress of this import beside each of these files.
-    pub(super) fn open(import_id: RequestId, files: &[&Path]) -> Self {
+    pub fn open(import_id: RequestId, files: &[&Path]) -> Self {
         let places: Vec<PathBuf> = files
             .iter()
             .map(|file| files::beside(file, ".import-progress"))
@@ -78,7 +78,7 @@ impl SavedProgress {
     ///
     /// `None` if they could be stored, but no file exists. Then any earlier run has reported
     /// everything and rejected nothing.
-    pub(super) fn indexes(&self) -> Option<Vec<u64>> {
+    pub fn indexes(&self) -> Option<Vec<u64>> {
         match &self.points {
             Some(points) => Some(points.iter().map(|point| point.index).collect()),
             None => self.is_missing().then(Vec::new),

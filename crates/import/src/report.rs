@@ -9,23 +9,23 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
+use std::time::Instant;
 
 use holdfast_client::v1;
+use holdfast_formats::Error;
 use holdfast_formats::providers::{ColumnMeanings, Remark, Tally};
-use holdfast_types::{FieldViolation, RequestId};
+use holdfast_types::{FieldViolation, RequestId, thousands};
 use holdfast_wire::convert::import::rejected;
 use holdfast_wire::status::{Problem, code_name};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
+pub use self::summary::Summary;
 use super::Mode;
-use super::barring::BARRED;
 use super::edits::Losses;
 use super::rejects::Rejects;
 use super::saved_progress::{Point, SavedProgress};
-use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::output;
-use crate::terminal::progress::{Progress, thousands};
 
 /// Reason for rejecting a line that cannot be parsed.
 const MALFORMED: &str = "MALFORMED_LINE";
@@ -35,18 +35,41 @@ const TAKEN: &str = "IDENTIFIER_UNAVAILABLE";
 /// Maximum number of rejected lines printed if there is no `--rejects` file.
 const PRINTED_MAX: u64 = 20;
 
+/// What a rejection says about a barred account.
+pub const BARRED: &str =
+    "If the account exists, it is restricted and has no credentials until a valid line follows";
+
+/// Where a report shows its progress and its warnings.
+pub trait Screen: Send {
+    /// Shows a message.
+    fn say(&self, text: &str);
+
+    /// Lays out a table.
+    fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String;
+
+    /// An earlier run has completed the input up to this position.
+    fn resume_at(&self, _bytes: u64) {}
+
+    /// The record that ends at this position has its result.
+    fn settled(&mut self, _accepted: bool, _bytes: u64) {}
+
+    /// No more progress follows.
+    fn finish(&self) {}
+}
+
 /// A record without a result.
-#[derive(Debug)]
-pub(super) struct Pending {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Pending {
     /// The record's index in the import.
-    pub(super) index: u64,
+    pub index: u64,
     /// Line number of the record's first line.
     pub(super) line: u64,
     /// Whether the input is not one record per line. The index then differs from the line number.
     pub(super) is_item: bool,
     pub(super) end: u64,
-    /// The original text, without surrounding white space.
-    pub(super) text: Vec<u8>,
+    /// The original text, without surrounding white space. It is not serialized with the rest.
+    #[serde(skip)]
+    pub text: Vec<u8>,
     /// The error if the record could not be parsed.
     pub(super) wrong: Option<String>,
     /// The error if a mirror is told that the record is unreadable.
@@ -68,10 +91,16 @@ pub(super) struct Pending {
     /// The values in the record that were left out or changed.
     pub(super) remarks: Vec<Remark>,
     /// The record's share of the memory limit for records without a result.
+    #[serde(skip)]
     pub(super) _room: Option<OwnedSemaphorePermit>,
 }
 
 impl Pending {
+    /// Whether the record is rejected without being sent.
+    pub fn is_wrong(&self) -> bool {
+        self.wrong.is_some()
+    }
+
     /// The record's name in messages: `line 5` or `item 2 (line 5)`.
     fn place(&self) -> String {
         if self.is_item {
@@ -83,14 +112,15 @@ impl Pending {
 }
 
 /// The report of one run.
-pub(super) struct Report {
+pub struct Report {
     import_id: RequestId,
     /// What an index counts: `line`, or `item` if the input is not one record per line.
     unit: &'static str,
     rejects_path: Option<PathBuf>,
     rejects: Option<Rejects>,
     saved: SavedProgress,
-    progress: Progress,
+    progress: Box<dyn Screen>,
+    began: Instant,
     pending: VecDeque<Pending>,
     resumed_after: u64,
     last_index: u64,
@@ -120,16 +150,17 @@ pub(super) struct Report {
     unlisted: u64,
     /// Whether the user has been told that the progress cannot be stored.
     unnoted: bool,
-    failure: Option<Failure>,
+    failure: Option<Error>,
 }
 
 impl Report {
-    pub(super) fn new(
+    /// An empty report. `unit` is [`Input::unit`](crate::Input::unit).
+    pub fn new(
         import_id: RequestId,
         unit: &'static str,
         rejects_path: Option<PathBuf>,
         saved: SavedProgress,
-        progress: Progress,
+        progress: Box<dyn Screen>,
     ) -> Self {
         Report {
             import_id,
@@ -138,6 +169,7 @@ impl Report {
             rejects: None,
             saved,
             progress,
+            began: Instant::now(),
             pending: VecDeque::new(),
             resumed_after: 0,
             last_index: 0,
@@ -163,20 +195,20 @@ impl Report {
 
     /// Makes this the report of a run that sends nothing to the cluster.
     #[must_use]
-    pub(super) fn of_dry_run(mut self) -> Self {
+    pub fn of_dry_run(mut self) -> Self {
         self.dry_run = true;
         self
     }
 
     /// Sets the mode of the import.
     #[must_use]
-    pub(super) fn of_mode(mut self, mode: Mode) -> Self {
+    pub fn of_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
         self
     }
 
     /// Records what each column becomes, and prints that for people if `shows`.
-    pub(super) fn columns(&mut self, meanings: ColumnMeanings, shows: bool) {
+    pub fn columns(&mut self, meanings: ColumnMeanings, shows: bool) {
         self.plain_columns = meanings.plain;
         if !shows {
             return;
@@ -190,11 +222,11 @@ impl Report {
             .into_iter()
             .map(|(name, becomes)| vec![name, becomes]);
         self.progress
-            .say(&output::table(&["COLUMN", "BECOMES"], rows.collect()));
+            .say(&self.progress.table(&["COLUMN", "BECOMES"], rows.collect()));
     }
 
     /// Starts the report. Earlier runs have completed and reported everything up to `after`.
-    pub(super) fn begin(&mut self, after: u64) -> Result<(), Failure> {
+    pub fn begin(&mut self, after: u64) -> Result<(), Error> {
         self.resumed_after = after;
         if after > 0 {
             self.progress
@@ -202,7 +234,7 @@ impl Report {
         }
         let mut listed = BTreeMap::new();
         if let Some(path) = &self.rejects_path {
-            let opened = Rejects::open(path, after).map_err(|error| Failure::io(path.display(), &error));
+            let opened = Rejects::open(path, after).map_err(|error| Error::io(path.display(), &error));
             let (rejects, earlier) = opened?;
             self.rejects = Some(rejects);
             listed = earlier;
@@ -238,7 +270,7 @@ impl Report {
     }
 
     /// Adds a record that was read.
-    pub(super) fn read(&mut self, mut pending: Pending) {
+    pub fn read(&mut self, mut pending: Pending) {
         self.last_index = pending.index;
         self.remarks.add(&std::mem::take(&mut pending.remarks));
         self.pending.push_back(pending);
@@ -246,17 +278,17 @@ impl Report {
     }
 
     /// Stores the error that ended reading.
-    pub(super) fn failed(&mut self, failure: Failure) {
+    pub(super) fn failed(&mut self, failure: Error) {
         self.failure = Some(failure);
     }
 
     /// Checks at the end of the input that it has at least as many records as earlier runs
     /// completed. Otherwise it is a different input.
-    pub(super) fn check_end(&self) -> Result<(), Failure> {
+    pub fn check_end(&self) -> Result<(), Error> {
         if self.last_index >= self.resumed_after {
             return Ok(());
         }
-        Err(Failure::usage(format!(
+        Err(Error::invalid(format!(
             "the input ends at {} {}, but an earlier run of import {} completed {}s up to {}: this is a \
              different input, and nothing was imported from it",
             self.unit, self.last_index, self.import_id, self.unit, self.resumed_after
@@ -265,13 +297,13 @@ impl Report {
     }
 
     /// The error of reading or reporting, if any.
-    pub(super) fn take_failure(&mut self) -> Option<Failure> {
+    pub fn take_failure(&mut self) -> Option<Error> {
         self.failure.take()
     }
 
     /// Names the records that are skipped, because nothing shows that the earlier run read the same
     /// input.
-    pub(super) fn doubt_input(&self) {
+    pub fn doubt_input(&self) {
         let (unit, after) = (self.unit, thousands(self.resumed_after));
         self.progress.say(&format!(
             "warning: {unit}s up to {after} are skipped, because an earlier run of import {} completed them; if \
@@ -281,7 +313,7 @@ impl Report {
     }
 
     /// Processes a result. Results arrive in the order in which the records were sent.
-    pub(super) fn settled(&mut self, result: v1::ImportItemResult) -> Result<(), Failure> {
+    pub fn settled(&mut self, result: v1::ImportItemResult) -> Result<(), Error> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
@@ -290,10 +322,10 @@ impl Report {
             .pop_front()
             .filter(|pending| pending.index == result.index)
         else {
-            return Err(Failure::new(
-                Exit::Internal,
-                format!("received a second result for line {}", result.index),
-            ));
+            return Err(Error::internal(format!(
+                "received a second result for line {}",
+                result.index
+            )));
         };
         if result.reason() == v1::Reason::RequestIdExpired && self.saved.is_missing() {
             // An earlier run completed the record, and the cluster has forgotten the result.
@@ -454,7 +486,7 @@ impl Report {
         // Write immediately: if this process dies, the cluster still considers the record complete
         // and does not reject it again.
         if let Err(error) = rejects.write(&entry, &pending.text) {
-            self.failure = Some(Failure::io("the file for rejected lines", &error));
+            self.failure = Some(Error::io("the file for rejected lines", &error));
         }
     }
 
@@ -468,7 +500,7 @@ impl Report {
     }
 
     /// Removes the progress bar and prints how many rejected lines were not shown.
-    pub(super) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.progress.finish();
         if let Some(more) = self.more_unlisted() {
             self.progress.say(&more);

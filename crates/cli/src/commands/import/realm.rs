@@ -1,0 +1,52 @@
+//! What an import needs to know of its realm.
+
+use std::time::Duration;
+
+use holdfast_client::{CallOptions, Client, ClientError, v1};
+use holdfast_import::Mode;
+
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+
+/// How long an import waits for the realm's rules if it can do without them.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Whether the cluster says that the realm does not exist.
+pub(super) fn lacks_realm(error: &ClientError) -> bool {
+    matches!(error.reason.as_str(), "REALM_NOT_FOUND" | "REALM_DELETED")
+}
+
+/// Reads the realm. `None` if the cluster does not tell, and this mode can do without it.
+pub(super) async fn read(mode: Mode, client: &Client, global: &Global) -> Result<Option<v1::Realm>, Failure> {
+    let request = v1::GetRealmRequest {
+        name: global.realm_name(),
+        consistency: None,
+    };
+    let options = match mode.mirrors() {
+        true => global.call(),
+        false => CallOptions::deadline(PATIENCE),
+    };
+    match client.get_realm(request, &options).await {
+        Ok(answer) => Ok(answer.realm),
+        Err(error) if mode.mirrors() || lacks_realm(&error) => Err(error.into()),
+        Err(_) => {
+            note!(
+                "the cluster does not answer on its admin port, so the lines are read with the usual rules of a realm"
+            );
+            Ok(None)
+        }
+    }
+}
+
+/// The generation of the realm's mirror, or 0 if this mode needs none.
+pub(super) fn generation(mode: Mode, realm: Option<&v1::Realm>) -> Result<u64, Failure> {
+    match realm.and_then(|realm| realm.mirror.as_ref()) {
+        _ if mode != Mode::Mirror => Ok(0),
+        Some(mirror) if !mirror.switched => Ok(mirror.generation),
+        _ => Err(Failure::new(
+            Exit::Conflict,
+            "this realm takes writes itself, so --mode mirror must not overwrite it",
+        )
+        .hint("`holdfast realm mirror --source NAME` makes it a mirror")),
+    }
+}

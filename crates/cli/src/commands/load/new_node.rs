@@ -1,0 +1,114 @@
+//! What `load` and `move load` share: the node that they make.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use holdfast_import::Summary;
+use holdfast_load::{Error, Limits, Order};
+use holdfast_types::Realm;
+use serde_json::json;
+
+use super::progress::Stages;
+use super::rules;
+use crate::commands::backup::{check_id_is_new, failed, new_cluster, open_engine_with, with_advice};
+use crate::serve::{data_dir, settings};
+use crate::terminal::args::{Global, Why};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// The store only links tables and takes the deferred lines, whatever memory the node will have.
+const ENGINE_BYTES: u64 = 256 << 20;
+
+/// The first node of a new cluster.
+#[derive(Debug, Args)]
+pub(crate) struct NewNode {
+    /// Configuration file of the new cluster's first node (TOML).
+    #[arg(long, short, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    config: PathBuf,
+    /// The realm's rules: the output of `holdfast realm get --output json`, or some of its rules,
+    /// as in {"default_phone_region":"DE"}. The others have their defaults.
+    #[arg(long, value_name = "FILE")]
+    pub(super) rules: Option<PathBuf>,
+    /// Hide the progress.
+    #[arg(long)]
+    no_progress: bool,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl NewNode {
+    /// The realm to create. Without `--rules`, it has those in the file `exported`.
+    pub(crate) fn realm(&self, global: &Global, exported: Option<&Path>) -> Result<Realm, Failure> {
+        rules::new_realm(global.realm_name(), self.rules.as_deref().or(exported))
+    }
+
+    /// Runs a load, and prints its summary. Returns the number of rejected lines.
+    pub(crate) async fn fill(
+        &self,
+        global: &Global,
+        realm: Realm,
+        load: impl FnOnce(Order) -> Result<Summary, Error> + Send + 'static,
+    ) -> Result<u64, Failure> {
+        let config = settings::configuration(&self.config)?;
+        let (cluster, directory) = (new_cluster(&config, "")?, &config.node.data_dir);
+        check_id_is_new(&config).await?;
+        data_dir::keep_new_files_private();
+        data_dir::create(directory)?;
+        let stages = Arc::new(Stages::new(global.output, self.no_progress));
+        let order = Order {
+            engine: open_engine_with(directory, ENGINE_BYTES).await?,
+            folder: directory.join("load"),
+            cluster,
+            root: config.root_keys(),
+            realm,
+            context: self.why.context(),
+            limits: Limits::default(),
+            observer: stages.clone(),
+            runtime: tokio::runtime::Handle::current(),
+        };
+        let loaded = tokio::task::spawn_blocking(move || load(order)).await;
+        let times = stages.finish();
+        // Opening a node's directory has written to it, even if the load was refused.
+        let given = data_dir::give_to_owner(directory);
+        let loaded = loaded.map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
+        let Summary {
+            mut document,
+            text,
+            rejected,
+        } = loaded.map_err(|error| failure(error, directory))?;
+        given?;
+        document["cluster_id"] = json!(config.cluster_id().to_string());
+        document["data_dir"] = json!(directory);
+        document["stages"] = times;
+        let text = || {
+            format!(
+                "{text}\nstart the node: holdfast serve --config {}",
+                self.config.display()
+            )
+        };
+        output::result(global.output, &document, text)
+            .map_err(|failure| failure.after("the load is complete"))?;
+        Ok(rejected)
+    }
+}
+
+fn failure(error: Error, directory: &Path) -> Failure {
+    let (why, anew) = (
+        error.to_string(),
+        format!("empty {} to begin anew", directory.display()),
+    );
+    with_advice(match error {
+        Error::Input(error) => error.into(),
+        Error::Source(error) => error.into(),
+        Error::Directory(error) => failed(error.into()),
+        Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
+        Error::RootKey(_) => Failure::usage(why).hint("check [root_key] in the configuration"),
+        Error::NoAccount => Failure::usage(why),
+        Error::Changed(_) => Failure::usage(why).hint(format!("undo that to resume the load, or {anew}")),
+        Error::NoRoom { .. } => Failure::new(Exit::Conflict, why)
+            .hint("free some disk space, or choose another disk, and run the command again"),
+        Error::Io(_) => Failure::new(Exit::Internal, why),
+        Error::Damaged(_) => Failure::new(Exit::Internal, why).hint(anew),
+    })
+}

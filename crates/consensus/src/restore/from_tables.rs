@@ -1,0 +1,68 @@
+//! A data directory that a load fills with rows that have passed no log.
+
+use std::sync::Arc;
+
+use holdfast_machine::{State, layout};
+use holdfast_storage::engine::{Batch, Engine, EngineError};
+use holdfast_types::{Family, ShardId};
+use prost::Message;
+
+use crate::disk::keys;
+use crate::restore::from_backup::{Mark, RestoreError, Restored, refuse_a_node, unfinished};
+use crate::restore::new_cluster::NewCluster;
+use crate::status::LogPosition;
+
+/// The rows count as those of this entry. No log has it, so new members get a snapshot.
+const LOADED: LogPosition = LogPosition { term: 1, index: 1 };
+
+/// A directory that belongs to no cluster yet.
+pub struct Unfounded {
+    engine: Arc<dyn Engine>,
+    shard: ShardId,
+}
+
+impl Unfounded {
+    /// Also returns what an interrupted load has [noted](Self::note).
+    ///
+    /// # Errors
+    /// If the directory belongs to a node, or has an unfinished restore.
+    pub fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<(Self, Option<Vec<u8>>), RestoreError> {
+        refuse_a_node(&*engine)?;
+        let noted = Mark::read(&*engine, shard)?
+            .map(|mark| mark.load)
+            .filter(|load| !load.is_empty());
+        if noted.is_none() && engine.view().get(Family::RaftMeta, &keys::identity())?.is_some() {
+            return Err(RestoreError::Unfinished("restore"));
+        }
+        Ok((Unfounded { engine, shard }, noted))
+    }
+
+    /// Makes the progress of the load durable, with all earlier writes. From then on, no node
+    /// starts with the directory.
+    pub async fn note(&self, progress: Vec<u8>) -> Result<(), EngineError> {
+        let mut batch = unfinished();
+        batch.put(
+            Family::RaftMeta,
+            Mark::key(self.shard),
+            Mark::of_load(progress).encode_to_vec(),
+        );
+        self.engine.write(batch)?;
+        self.engine.sync().await.map(drop)
+    }
+
+    /// Makes the directory that of the only member of a new cluster.
+    pub async fn found(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
+        // The rows have no events, so the change log must not look complete.
+        state.change_floor = LOADED.index + 1;
+        let mut batch = Batch::default();
+        batch.put(Family::Meta, layout::state_key(self.shard), state.encode());
+        self.engine.write(batch)?;
+        let loaded = Restored {
+            engine: self.engine.clone(),
+            shard: self.shard,
+            state,
+            replayed: None,
+        };
+        loaded.found(cluster, LOADED).await
+    }
+}

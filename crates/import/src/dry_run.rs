@@ -1,0 +1,439 @@
+//! `--dry-run`: reads the whole input and checks every account as the cluster would, but writes
+//! nothing.
+//!
+//! The account rules are those of this release. The realm's own rules and the accounts that the
+//! lines name come from the cluster if it answers. Ids and identifiers that occur twice in the
+//! input are found, but not the identifiers of other accounts in the cluster, nor purged ids. If an
+//! account occurs several times, each record is checked by itself.
+
+mod seen;
+
+use std::collections::HashMap;
+
+use holdfast_accounts::{
+    Context, EvaluateError, Evaluation, ImportEdit, ImportMode, Operation, Outcome, Plan, Request, evaluate,
+};
+use holdfast_client::{new_request_id, v1};
+use holdfast_formats::Error;
+use holdfast_formats::read::Records;
+use holdfast_types::{Account, AccountId, Caller, Millis, Mirror, Realm, RealmConfig, RealmNumber, Refusal};
+use holdfast_wire::convert::import::{self, ImportOptions};
+use holdfast_wire::status::Problem;
+
+use self::seen::Seen;
+use crate::edits::Removed;
+use crate::lines::{self, Wanted};
+use crate::{Mode, Report};
+
+/// The caller of the requests that are only evaluated here.
+const CALLER: &str = "dry-run";
+/// The accounts of this many lines are read together, or of fewer lines with this many bytes.
+const BATCH_LINES: usize = 100;
+const BATCH_BYTES: usize = 1024 * 1024;
+
+/// Accounts by their [`key`].
+pub type Accounts = HashMap<String, Account>;
+
+/// One spelling for each account, because the case of a UUID does not matter.
+pub fn key(id: &AccountId) -> String {
+    match id.other_spellings().is_empty() {
+        true => id.as_str().to_owned(),
+        false => id.as_str().to_lowercase(),
+    }
+}
+
+/// The rules that decide whether an account can be imported. All others stay at their defaults.
+fn import_rules(config: v1::RealmConfig) -> RealmConfig {
+    RealmConfig {
+        max_record_bytes: config.max_record_bytes,
+        email_local_part_case_insensitive: config.email_local_part_case_insensitive,
+        default_phone_region: config.default_phone_region,
+        displace_unverified: config.displace_unverified,
+        ..RealmConfig::default()
+    }
+}
+
+/// Adds the result that each record would have to the report. `existing` reads the accounts of some
+/// items, or returns `None` if the cluster does not tell.
+pub fn check_all<E: From<Error>>(
+    records: Records,
+    wanted: Wanted,
+    rules: Rules,
+    mut existing: Option<impl Fn(Vec<&v1::ImportItem>) -> Result<Option<Accounts>, E>>,
+    report: &mut Report,
+) -> Result<(), E> {
+    let mut cluster = Imitation::new(rules);
+    let mut lines = lines::read_all(records, wanted).peekable();
+    while let Some(first) = lines.next() {
+        let (mut batch, mut bytes, mut next) = (Vec::new(), 0, Some(first));
+        while let Some((mut pending, item)) = next.transpose()? {
+            // Otherwise the reader could wait for memory that this batch holds.
+            pending._room = None;
+            bytes += pending.text.len();
+            batch.push((pending, item));
+            next = lines.next_if(|read| read.is_ok() && batch.len() < BATCH_LINES && bytes < BATCH_BYTES);
+        }
+        let found = existing
+            .as_ref()
+            .map(|existing| existing(batch.iter().flat_map(|(_, item)| item).collect()));
+        cluster.stored = found.transpose()?.flatten();
+        existing = existing.filter(|_| cluster.stored.is_some());
+        for (pending, item) in batch {
+            report.read(pending);
+            if let Some(item) = item {
+                report.settled(cluster.result(item))?;
+            }
+        }
+    }
+    report.losses.removed = existing.map(|_| std::mem::take(&mut cluster.removed));
+    report.take_failure().map_or(Ok(()), |error| Err(error.into()))
+}
+
+/// Evaluates items as the cluster would.
+pub struct Rules {
+    options: ImportOptions,
+    realm: Realm,
+}
+
+impl Rules {
+    /// Those of the realm, or of a new one if it is not known.
+    pub fn of(
+        parent: String,
+        mode: Mode,
+        restore: bool,
+        context: Option<v1::RequestContext>,
+        realm: Option<&v1::Realm>,
+    ) -> Result<Self, Error> {
+        let options = import::options(v1::ImportOptions {
+            parent,
+            import_id: new_request_id().to_string(),
+            mode: v1::ImportMode::from(mode).into(),
+            context,
+            restore,
+            mirror_generation: 1,
+        });
+        let options = options.map_err(|why| Error::invalid(Problem::from(why).message))?;
+        let config = realm.and_then(|realm| realm.config.clone());
+        Ok(Rules::new(options, config.map(import_rules).unwrap_or_default()))
+    }
+
+    fn new(options: ImportOptions, mut config: RealmConfig) -> Self {
+        config.mirror = options.mirror_generation.map(|generation| Mirror {
+            source: CALLER.to_owned(),
+            caller: CALLER.to_owned(),
+            is_switched: false,
+            generation,
+        });
+        let realm = Realm {
+            id: options.realm.clone(),
+            number: RealmNumber(1),
+            slot_key: [0; 32],
+            claim_keys: Vec::new(),
+            config,
+            revision: 1,
+            oldest_normalizer: 1,
+            deletion: None,
+        };
+        Rules { options, realm }
+    }
+
+    /// Why the cluster would reject an item, whichever accounts it has.
+    pub(super) fn fault(&self, item: &v1::ImportItem) -> Option<String> {
+        // An absent user has nothing that could be wrong.
+        item.account.as_ref()?;
+        let plan = self
+            .request(item.clone())
+            .and_then(|request| self.plan(&Seen::default(), &request));
+        plan.err().map(|problem| problem.message)
+    }
+
+    fn request(&self, item: v1::ImportItem) -> Result<Request, Problem> {
+        let mutation = import::item(&self.options, self.options.import_id.birth(), item)?;
+        let mut request = mutation.into_request(&self.realm, Caller::new(CALLER));
+        // Without a request id, the evaluation does not look for an earlier request.
+        request.request_id = None;
+        Ok(request)
+    }
+
+    /// What the cluster would do with a request. `None`: nothing.
+    fn plan(&self, seen: &Seen, request: &Request) -> Result<Option<Box<Plan>>, Problem> {
+        let now = Millis(jiff::Timestamp::now().as_millisecond().unsigned_abs());
+        let context = Context {
+            realm: &self.realm,
+            now,
+            log_clock: now,
+            doubt: Default::default(),
+        };
+        match evaluate(seen, &context, request) {
+            Ok(Evaluation::Propose(plan)) => match &plan.outcome {
+                Outcome::Refused { refusal, .. } => Err(Problem::refused(refusal, &request.operation)),
+                _ => Ok(Some(plan)),
+            },
+            Ok(Evaluation::Replay(_)) => Ok(None),
+            Err(EvaluateError::Rejected(why)) => Err(why.into()),
+            Err(EvaluateError::View(why) | EvaluateError::Inconsistent(why)) => {
+                Err(Problem::new(v1::Reason::Internal, why))
+            }
+        }
+    }
+}
+
+/// Answers like a cluster that had no other accounts before the import than those of its lines.
+struct Imitation {
+    rules: Rules,
+    seen: Seen,
+    /// The accounts of the next lines. `None`: they are not known.
+    stored: Option<Accounts>,
+    removed: Removed,
+}
+
+impl Imitation {
+    fn new(rules: Rules) -> Self {
+        // A restored account takes nothing from others.
+        let seen = Seen::new(rules.realm.config.displace_unverified && !rules.options.restore);
+        Imitation {
+            rules,
+            seen,
+            stored: None,
+            removed: Removed::default(),
+        }
+    }
+
+    /// The result that an item would have.
+    fn result(&mut self, item: v1::ImportItem) -> v1::ImportItemResult {
+        let index = item.index;
+        match self.carry_out(item) {
+            Ok(action) => v1::ImportItemResult {
+                index,
+                action: action.into(),
+                revision: self.seen.stored.as_ref().map_or(0, |stored| stored.revision) + 1,
+                ..v1::ImportItemResult::default()
+            },
+            Err(problem) => import::rejected(index, &problem),
+        }
+    }
+
+    fn carry_out(&mut self, item: v1::ImportItem) -> Result<v1::ImportAction, Problem> {
+        let (options, has_row) = (
+            &self.rules.options,
+            item.source_row() == v1::SourceRow::Unspecified,
+        );
+        let mut request = self.rules.request(item)?;
+        if !has_row {
+            return Ok(v1::ImportAction::Skipped);
+        }
+        // Without the cluster, each line is checked like a new account.
+        if let (None, Operation::Import { mode, edit, .. }) = (&self.stored, &mut request.operation) {
+            (*mode, *edit) = (ImportMode::Create, ImportEdit::default());
+        }
+        self.seen.stored = self
+            .stored
+            .as_ref()
+            .and_then(|all| all.get(&key(&request.account)).cloned());
+        let id = &request.account;
+        // The case of a UUID does not matter, except to a restore.
+        let id = match options.restore {
+            true => id.as_str().to_owned(),
+            false => key(id),
+        };
+        let is_known = self.seen.begin(&id);
+        match options.mode {
+            ImportMode::Create if is_known => {
+                return Err(Problem::refused(&Refusal::AccountExists, &request.operation));
+            }
+            ImportMode::Skip if is_known => return Ok(v1::ImportAction::Skipped),
+            _ => {}
+        }
+        let Some(plan) = self.rules.plan(&self.seen, &request)? else {
+            return Ok(v1::ImportAction::Skipped);
+        };
+        self.seen.add(&plan);
+        if let Some((before, after)) = self.seen.stored.as_ref().zip(plan.account_after.as_ref())
+            && before.id == after.id
+        {
+            if !is_known {
+                self.removed.add(before, after);
+            }
+            return Ok(match before.revision == after.revision {
+                true => v1::ImportAction::Skipped,
+                false => v1::ImportAction::Updated,
+            });
+        }
+        Ok(match is_known || options.mode == ImportMode::Patch {
+            true => v1::ImportAction::Updated,
+            false => v1::ImportAction::Created,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_accounts::testing::invented_hash;
+
+    use super::*;
+
+    fn cluster(mode: v1::ImportMode) -> Imitation {
+        cluster_with(mode, RealmConfig::default())
+    }
+
+    fn cluster_with(mode: v1::ImportMode, config: RealmConfig) -> Imitation {
+        let options = import::options(v1::ImportOptions {
+            parent: "realms/default".to_owned(),
+            import_id: new_request_id().to_string(),
+            mode: mode.into(),
+            ..v1::ImportOptions::default()
+        });
+        Imitation::new(Rules::new(options.unwrap(), config))
+    }
+
+    fn item(index: u64, id: &str, kind: v1::IdentifierKind, value: &str) -> v1::ImportItem {
+        let identifier = v1::Identifier {
+            kind: kind.into(),
+            value: value.to_owned(),
+            ..v1::Identifier::default()
+        };
+        v1::ImportItem {
+            index,
+            account_id: id.to_owned(),
+            account: Some(v1::Account {
+                identifiers: vec![identifier],
+                ..v1::Account::default()
+            }),
+            ..v1::ImportItem::default()
+        }
+    }
+
+    #[test]
+    fn the_rules_of_the_cluster_apply() {
+        use v1::IdentifierKind::{Email, Phone, Username};
+        const UUID: &str = "E621E1F8-C36C-495A-93FC-0C247A3E6E5F";
+        let mut cluster = cluster(v1::ImportMode::Create);
+        let results = [
+            (item(1, "a", Email, "ann@example.org"), v1::Reason::Unspecified),
+            (item(2, "a", Email, "ben@example.org"), v1::Reason::AccountExists),
+            (
+                item(3, "b", Email, "Ann@Example.org"),
+                v1::Reason::IdentifierUnavailable,
+            ),
+            (item(4, "b", Phone, "030 123456"), v1::Reason::InvalidField),
+            (item(5, "", Username, "ann"), v1::Reason::Unspecified),
+            (item(6, UUID, Username, "ben"), v1::Reason::Unspecified),
+            (
+                item(7, &UUID.to_lowercase(), Username, "eve"),
+                v1::Reason::AccountExists,
+            ),
+        ];
+        for (item, reason) in results {
+            let index = item.index;
+            assert_eq!(cluster.result(item).reason(), reason, "item {index}");
+        }
+    }
+
+    #[test]
+    fn a_verified_identifier_displaces_an_unverified_one_where_the_realm_allows_it() {
+        const ANN: &str = "ann@example.org";
+        const BEN: &str = "ben@example.org";
+        let created = v1::Reason::Unspecified;
+        let taken = v1::Reason::IdentifierUnavailable;
+        for (displace_unverified, displaced) in [(false, taken), (true, created)] {
+            let config = import_rules(v1::RealmConfig {
+                max_record_bytes: 4_096,
+                displace_unverified,
+                ..v1::RealmConfig::default()
+            });
+            let mut cluster = cluster_with(v1::ImportMode::Create, config);
+            let mut result = |index, emails: &[&str], verified: bool| {
+                let identifiers = emails.iter().map(|email| v1::Identifier {
+                    kind: v1::IdentifierKind::Email.into(),
+                    value: (*email).to_owned(),
+                    verification: verified.then(|| v1::Verification {
+                        state: v1::VerificationState::Verified.into(),
+                        method: "import".to_owned(),
+                        verify_time: None,
+                    }),
+                    ..v1::Identifier::default()
+                });
+                let account = v1::Account {
+                    identifiers: identifiers.collect(),
+                    ..v1::Account::default()
+                };
+                let item = v1::ImportItem {
+                    index,
+                    account: Some(account),
+                    ..v1::ImportItem::default()
+                };
+                cluster.result(item).reason()
+            };
+            assert_eq!(result(1, &[ANN], false), created);
+            assert_eq!(result(2, &[BEN], false), created);
+            assert_eq!(result(3, &[ANN], false), taken, "neither has verified it");
+            assert_eq!(result(4, &[ANN, BEN], true), displaced, "from two accounts");
+            assert_eq!(
+                result(5, &[ANN], true),
+                taken,
+                "it is verified, or the rule is off"
+            );
+        }
+    }
+
+    #[test]
+    fn credentials_are_checked_with_their_account() {
+        let mut cluster = cluster(v1::ImportMode::Create);
+        let password = |hash: &str| {
+            let hash = hash.to_owned();
+            v1::Credential {
+                value: Some(v1::credential::Value::PasswordHash(v1::PasswordHash { hash })),
+                ..v1::Credential::default()
+            }
+        };
+        let mut result = |index, credentials| {
+            cluster.result(v1::ImportItem {
+                credentials,
+                ..item(index, "", v1::IdentifierKind::Username, &format!("user{index}"))
+            })
+        };
+        let whole = password(&invented_hash("password"));
+        let good = result(1, vec![whole.clone()]);
+        assert_eq!(good.action(), v1::ImportAction::Created, "{good:?}");
+        let truncated = result(2, vec![whole, password("$2b$10$abc")]);
+        assert_eq!(truncated.reason(), v1::Reason::InvalidField);
+        let fields: Vec<&str> = truncated
+            .violations
+            .iter()
+            .map(|one| one.field.as_str())
+            .collect();
+        assert_eq!(fields, ["credentials[1].password_hash.hash", "credentials[1]"]);
+    }
+
+    #[test]
+    fn a_patch_updates_accounts_that_the_cluster_is_supposed_to_have() {
+        let mut cluster = cluster(v1::ImportMode::Patch);
+        let mut result = |index, id: &str, email: &str| {
+            let item = item(index, id, v1::IdentifierKind::Email, email);
+            let result = cluster.result(item);
+            (result.action(), result.reason())
+        };
+        let updated = (v1::ImportAction::Updated, v1::Reason::Unspecified);
+        let rejected = |reason| (v1::ImportAction::Rejected, reason);
+        assert_eq!(result(1, "a", "ann@example.org"), updated);
+        assert_eq!(result(2, "a", "ann@example.com"), updated);
+        let taken = rejected(v1::Reason::IdentifierUnavailable);
+        assert_eq!(result(3, "b", "ann@example.org"), taken);
+        let nameless = rejected(v1::Reason::InvalidField);
+        assert_eq!(result(4, "", "ben@example.org"), nameless);
+    }
+
+    #[test]
+    fn an_account_that_occurs_again_is_treated_as_the_mode_says() {
+        for (mode, action) in [
+            (v1::ImportMode::Skip, v1::ImportAction::Skipped),
+            (v1::ImportMode::Upsert, v1::ImportAction::Updated),
+        ] {
+            let mut cluster = cluster(mode);
+            for (index, action) in [(1, v1::ImportAction::Created), (2, action)] {
+                let item = item(index, "a", v1::IdentifierKind::Email, "ann@example.org");
+                assert_eq!(cluster.result(item).action(), action);
+            }
+        }
+    }
+}

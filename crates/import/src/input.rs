@@ -1,0 +1,140 @@
+//! Opens the file or stream, and refuses it before anything is written if it does not fit.
+
+use std::io::Read;
+use std::path::PathBuf;
+
+use holdfast_client::v1;
+use holdfast_formats::Error;
+use holdfast_formats::json::Take;
+use holdfast_formats::providers::{ColumnMeanings, Mapping, Origin};
+use holdfast_formats::read::Records;
+use holdfast_formats::text::{self, NamedEncoding};
+
+use crate::dry_run::Rules;
+use crate::lines::Wanted;
+use crate::rejects::refuse_other_content;
+use crate::source::{Source, refuse_same_file, with_own_options};
+use crate::survey::{Sort, Survey};
+use crate::{Edits, Foreign, Mode};
+
+/// What to read, and how.
+#[derive(Debug, Clone, Default)]
+#[expect(missing_docs, reason = "the options of `holdfast import` describe the fields")]
+pub struct Reading {
+    pub file: PathBuf,
+    pub encoding: Option<NamedEncoding>,
+    pub mode: Mode,
+    pub replace: bool,
+    pub restore: bool,
+    pub rejects: Option<PathBuf>,
+    pub write_mapping: Option<PathBuf>,
+    pub edits: Edits,
+    pub foreign: Foreign,
+}
+
+/// The file or stream to import.
+pub struct Input {
+    reading: Reading,
+    /// The program that wrote it.
+    pub origin: Origin,
+    /// The realm, if it is needed and known.
+    pub realm: Option<v1::Realm>,
+    /// Whether it is a file.
+    pub source: Source,
+    /// The accounts, if this is a file.
+    opened: Option<Records>,
+    survey: Survey,
+}
+
+impl Input {
+    /// Opens a file, so that an unreadable one is reported before anything else happens. A stream
+    /// is opened later, because its data may take a while to arrive.
+    pub fn open(reading: Reading, realm: Option<v1::Realm>) -> Result<Input, Error> {
+        let Reading { file, foreign, .. } = &reading;
+        let source = Source::of(file)?;
+        if let Some(draft) = &reading.write_mapping {
+            foreign.check_draft(file, draft)?;
+        }
+        let mut mapping = foreign.mapping(realm.as_ref())?;
+        (mapping.mirrors, mapping.drafts) = (reading.mode.mirrors(), reading.write_mapping.is_some());
+        let origin = foreign.origin(mapping, file, reading.encoding)?;
+        if let Some(rejects) = &reading.rejects {
+            refuse_same_file(file, rejects)?;
+            refuse_other_content(rejects)?;
+        }
+        let mut input = Input {
+            reading,
+            origin,
+            realm,
+            source,
+            opened: None,
+            survey: Survey::default(),
+        };
+        if let Source::File { .. } = input.source {
+            let records = input.read_through(|bytes| bytes)?;
+            records.check_encoding(&input.reading.file)?;
+            input.opened = Some(records);
+        }
+        input.survey.is_foreign = !matches!(input.origin, Origin::Holdfast);
+        Ok(input)
+    }
+
+    /// Makes the [survey](crate::survey), if this is a file of another program.
+    pub fn survey(&mut self, claims: impl Sort, say: &dyn Fn(&str)) -> Result<(), Error> {
+        if let Some(mapping) = self.origin.mapping().filter(|_| self.opened.is_some()) {
+            let records = self.read_through(|bytes| bytes)?;
+            self.survey = Survey::of(records, mapping, &self.reading, claims, say)?;
+        }
+        Ok(())
+    }
+
+    /// The records from the start, whose bytes pass `filter`. Refuses a table that does not fit the
+    /// mode.
+    pub fn read_through(
+        &self,
+        filter: impl FnOnce(Box<dyn Read + Send>) -> Box<dyn Read + Send>,
+    ) -> Result<Records, Error> {
+        let Reading { file, encoding, .. } = &self.reading;
+        let (name, bytes) = text::open(file)?;
+        let records = Records::of(name, filter(bytes), *encoding, self.origin.clone());
+        let records = records.map_err(|error| with_own_options(error, file, std::env::args_os()))?;
+        self.reading.mode.checked(records, self.reading.replace)
+    }
+
+    /// What the index of an account counts: lines or items.
+    pub fn unit(&self) -> &'static str {
+        match &self.opened {
+            Some(records) if records.are_items() => "item",
+            _ => "line",
+        }
+    }
+
+    /// What to take from each record. It gets the survey. Only a mirror needs `rules`.
+    pub fn wanted(&mut self, rules: Option<Rules>) -> Wanted {
+        let Reading { mode, restore, .. } = self.reading;
+        Wanted {
+            fields: if restore || mode.mirrors() {
+                Take::All
+            } else {
+                Take::State
+            },
+            survey: std::mem::take(&mut self.survey),
+            mode,
+            stops_at_doubt: mode.mirrors() || self.origin.mapping().is_some_and(Mapping::is_confirmed),
+            rules,
+            edits: self.reading.edits.clone(),
+        }
+    }
+
+    /// The accounts. If the meaning of a table's columns was guessed, `say` gets the guesses.
+    pub fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Error> {
+        let records = match self.opened.take() {
+            Some(records) => records,
+            None => self.read_through(|bytes| bytes)?,
+        };
+        if let Some(meanings) = records.meanings() {
+            say(meanings);
+        }
+        Ok(records)
+    }
+}

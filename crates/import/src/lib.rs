@@ -1,0 +1,31 @@
+//! Turns a file into items, and reports their results. `holdfast import` sends the items to a
+//! cluster, and `holdfast load` makes a new cluster of them.
+//!
+//! [`Input`] opens the file and makes its [`survey`]. [`lines`] converts the records on all cores.
+//! [`Report`] gets each record and its result, in the order of the file, and lists the [`rejects`].
+//!
+//! The crate declares the options that both commands share. It prints nothing and calls no node.
+#![forbid(unsafe_code)]
+#![warn(clippy::print_stderr, clippy::print_stdout)]
+
+pub mod dry_run;
+mod edits;
+mod foreign;
+mod input;
+pub mod lines;
+mod mode;
+mod parallel;
+pub mod rejects;
+mod repeated;
+mod report;
+pub mod saved_id;
+mod saved_progress;
+pub mod source;
+pub mod survey;
+
+pub use self::edits::Edits;
+pub use self::foreign::{Foreign, pair};
+pub use self::input::{Input, Reading};
+pub use self::mode::Mode;
+pub use self::report::{BARRED, Pending, Report, Screen, Summary};
+pub use self::saved_progress::SavedProgress;

@@ -1,0 +1,120 @@
+//! The format of temporary files: pairs of a key and a value, in sealed blocks.
+//!
+//! A block opens only in its file and at its offset. So the seal also finds any damage.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_keys::Keyring;
+use holdfast_storage::engine::Row;
+use prost::encoding::{decode_varint, encode_varint};
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Result};
+
+/// A block ends with the pair that makes it this long.
+pub(crate) const BLOCK_BYTES: usize = 32 << 10;
+
+/// Appends a pair to a block.
+pub(crate) fn push(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    for part in [key, value] {
+        encode_varint(part.len() as u64, block);
+        block.extend_from_slice(part);
+    }
+}
+
+/// Takes a key or a value that [`push`] has written.
+pub(crate) fn take<'b>(block: &mut &'b [u8]) -> &'b [u8] {
+    let length = decode_varint(block).expect("a block has whole pairs");
+    let (part, rest) = block.split_at(length as usize);
+    *block = rest;
+    part
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("plain data can be encoded")
+}
+
+/// Reads what [`encode`] has written, and also returns the bytes behind it.
+pub(crate) fn decode<'b, T: Deserialize<'b>>(bytes: &'b [u8]) -> Result<(T, &'b [u8])> {
+    let (value, length) = bincode::serde::borrow_decode_from_slice(bytes, bincode::config::standard())
+        .map_err(Error::damaged)?;
+    Ok((value, &bytes[length..]))
+}
+
+/// An open temporary file.
+pub(crate) struct Blocks {
+    file: File,
+    number: u64,
+    ring: Keyring,
+}
+
+impl Blocks {
+    /// No other file with this key has this number.
+    pub(crate) fn new(file: File, number: u64, key: [u8; 32]) -> Self {
+        let ring = Keyring::default();
+        ring.insert(0, key.into());
+        Blocks { file, number, ring }
+    }
+
+    fn place(&self, offset: u64) -> [u8; 16] {
+        (u128::from(self.number) << 64 | u128::from(offset)).to_be_bytes()
+    }
+
+    /// Moves `block` to the `end` of the file.
+    pub(crate) fn append(&self, end: &mut u64, block: &mut Vec<u8>) -> Result<()> {
+        let sealed = self
+            .ring
+            .seal(0, &self.place(*end), block)
+            .expect("the ring has its key");
+        let framed = [&(sealed.len() as u32).to_be_bytes(), &sealed[..]].concat();
+        self.file.write_all_at(&framed, *end)?;
+        *end += framed.len() as u64;
+        block.clear();
+        block.shrink_to(2 * BLOCK_BYTES);
+        Ok(())
+    }
+
+    /// Takes the first block of a part of the file.
+    fn first_of(&self, part: &mut Range<u64>) -> Result<Bytes> {
+        let damaged = || Error::damaged(format!("the temporary file {} has changed", self.number));
+        let mut head = [0; 4];
+        self.file.read_exact_at(&mut head, part.start)?;
+        let (start, length) = (part.start + 4, u32::from_be_bytes(head));
+        let end = start + u64::from(length);
+        if end > part.end {
+            return Err(damaged());
+        }
+        let mut sealed = vec![0; length as usize];
+        self.file.read_exact_at(&mut sealed, start)?;
+        let block = self
+            .ring
+            .open(0, &self.place(part.start), &sealed)
+            .map_err(|_| damaged())?;
+        part.start = end;
+        Ok(block.into())
+    }
+
+    /// The pairs in a part of the file.
+    pub(crate) fn pairs(self: Arc<Self>, mut part: Range<u64>) -> impl Iterator<Item = Result<Row>> {
+        let (mut block, mut at) = (Bytes::new(), 0);
+        std::iter::from_fn(move || {
+            while at == block.len() {
+                if part.is_empty() {
+                    return None;
+                }
+                match self.first_of(&mut part) {
+                    Ok(next) => (block, at) = (next, 0),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            let mut rest = &block[at..];
+            let pair = (block.slice_ref(take(&mut rest)), block.slice_ref(take(&mut rest)));
+            at = block.len() - rest.len();
+            Some(Ok(pair))
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds the lines that have touched the same account or claim.
+//!
+//! A touch is a hash. If two different ones are equal, a line is only deferred needlessly.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Buf;
+
+use crate::load::Load;
+use crate::sorter::Sorter;
+use crate::workers::in_order;
+use crate::{Result, Stage};
+
+/// A bit for each line.
+pub(crate) struct Lines(Vec<AtomicU64>);
+
+impl Lines {
+    fn up_to(index: u64) -> Self {
+        Lines((0..=index / 64).map(|_| AtomicU64::new(0)).collect())
+    }
+
+    fn add(&self, index: u64) {
+        self.0[index as usize / 64].fetch_or(1 << (index % 64), Ordering::Relaxed);
+    }
+
+    pub(crate) fn has(&self, index: u64) -> bool {
+        self.0[index as usize / 64].load(Ordering::Relaxed) & 1 << (index % 64) != 0
+    }
+}
+
+pub(crate) struct Collisions {
+    /// The lines that share a touch with an earlier line.
+    pub(crate) deferred: Lines,
+    /// The first line of each shared touch.
+    pub(crate) first: Lines,
+}
+
+impl Load<'_> {
+    pub(crate) fn compare(&self) -> Result<Collisions> {
+        let (order, files, last) = (
+            self.order,
+            self.layout.touches(),
+            self.checkpoint.lock().read.index,
+        );
+        let found = Collisions {
+            deferred: Lines::up_to(last),
+            first: Lines::up_to(last),
+        };
+        order
+            .observer
+            .begin(Stage::Comparing, 0, Some(files.len() as u64));
+        let compare = |file: usize| {
+            let mut sorter = Sorter::new(&order.folder, order.limits.sort_bytes);
+            for pair in self.spill.pairs(file)? {
+                sorter.add(&pair?.0, b"")?;
+            }
+            let mut first = None;
+            sorter.visit(|(mut touch, _)| {
+                let (hash, index) = (touch.get_u64(), touch.get_u64());
+                match first {
+                    Some((same, earlier)) if same == hash && earlier < index => {
+                        found.first.add(earlier);
+                        found.deferred.add(index);
+                    }
+                    _ => first = Some((hash, index)),
+                }
+                Ok(())
+            })?;
+            order.observer.advance(1);
+            Ok(())
+        };
+        in_order(order.limits.sorters(), files.len(), files.map(Ok), compare, Ok)?;
+        Ok(found)
+    }
+}

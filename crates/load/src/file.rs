@@ -1,0 +1,203 @@
+//! A load from a file or a stream. It is read and reported by the code of an import.
+
+mod digest;
+
+use bytes::Buf;
+use holdfast_client::v1;
+use holdfast_formats::providers::{ColumnMeanings, Mapping};
+use holdfast_formats::read::{Found, Records};
+use holdfast_import::lines::Wanted;
+use holdfast_import::survey::{self, Claim};
+use holdfast_import::{Input, Pending, Reading, Report, SavedProgress, Screen, Summary, saved_id};
+use holdfast_wire::convert::realms;
+use parking_lot::Mutex;
+
+use self::digest::{Checked, Digest, Seen};
+use crate::load::{Directory, Facts, Load};
+use crate::reading::{Batch, Line};
+use crate::sorter::Sorter;
+use crate::{Error, Order, Result, blocks};
+
+/// A batch ends with the record that makes its text this long.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Loads a file, or continues its load. If `shows_columns`, the screen gets their guessed meanings.
+pub fn from_file(
+    order: &Order,
+    reading: &Reading,
+    screen: Box<dyn Screen>,
+    shows_columns: bool,
+) -> Result<Summary> {
+    let directory = Directory::open(order)?;
+    let mut input = Input::open(reading.clone(), Some(realms::to_message(&order.realm)))?;
+    let options = v1::ImportOptions {
+        mode: v1::ImportMode::from(reading.mode).into(),
+        restore: reading.restore,
+        ..v1::ImportOptions::default()
+    };
+    let load = directory.begin(facts(reading, &input)?, options, input.source.bytes())?;
+    load.finish(|| {
+        let import_id = load.judge.options.import_id;
+        let saved = SavedProgress::open(import_id, &[]);
+        let mut report = Report::new(import_id, input.unit(), reading.rejects.clone(), saved, screen)
+            .of_mode(reading.mode);
+        report.begin(0)?;
+        if input.origin.mapping().is_some() && input.source.bytes().is_some() {
+            order
+                .observer
+                .say("looking for unknown fields and shared identifiers in the whole file");
+        }
+        input.survey(Sorter::new(&order.folder, 4 * order.limits.sort_bytes), &|text| {
+            order.observer.say(text)
+        })?;
+        let wanted = input.wanted(None);
+        read(&load, &input, &wanted, |meanings| {
+            report.columns(meanings, shows_columns)
+        })?;
+        if let Some(mapping) = input.origin.mapping() {
+            require_fields(&load, mapping)?;
+        }
+        settle(&load, &wanted, &mut report)?;
+        report.finish(false, |_, _| Ok(()))
+    })
+}
+
+fn facts(reading: &Reading, input: &Input) -> Result<Facts> {
+    let content = input
+        .source
+        .bytes()
+        .map(|_| saved_id::beginning(&reading.file, u64::MAX))
+        .transpose()?;
+    let foreign = (
+        reading.foreign.word(input.origin.mapping()),
+        reading.foreign.has_credentials(),
+    );
+    let facts = [
+        ("the input", format!("{content:?}")),
+        (
+            "--mode, --restore or --encoding",
+            format!("{:?}", (reading.mode, reading.restore, reading.encoding)),
+        ),
+        (
+            "the mapping or another option for files of other programs",
+            format!("{foreign:?}"),
+        ),
+    ];
+    Ok(facts.map(|(name, fact)| (name.to_owned(), fact)).into())
+}
+
+fn read(load: &Load<'_>, input: &Input, wanted: &Wanted, show: impl FnOnce(ColumnMeanings)) -> Result<()> {
+    let bookmark = load.checkpoint.lock().read.bookmark.clone();
+    let earlier = bookmark.map(|bookmark| blocks::decode::<(u64, Seen)>(&bookmark).map(|(read, _)| read));
+    let (found, seen) = earlier.transpose()?.unzip();
+    let (mut found, digest) = (found.unwrap_or(0), Digest::new(seen));
+    let read_rest = || {
+        let mut records = input.read_through(|bytes| Box::new(Checked(bytes, digest.clone())))?;
+        if let Some(meanings) = records.meanings() {
+            show(meanings);
+        }
+        pass_over(&mut records, found, input.origin.mapping())?;
+        let (parser, are_items, lines) = (
+            records.parser(),
+            records.are_items(),
+            load.order.limits.batch_lines,
+        );
+        let batches = std::iter::from_fn(|| next_batch(&mut records, lines, &mut found, &digest).transpose());
+        load.read(input.source.bytes(), batches, |batch| {
+            let records = batch.into_iter().filter_map(|found| parser.parse(found));
+            let lines = records.map(|record| {
+                let (pending, item) = wanted.convert(record, &parser, are_items)?;
+                let note = [&blocks::encode(&pending)[..], &pending.text].concat();
+                Ok(Line {
+                    index: pending.index,
+                    item,
+                    note,
+                })
+            });
+            lines.collect()
+        })
+    };
+    read_rest().map_err(|error| match digest.lock().differs {
+        true => Error::Changed("the input".into()),
+        false => error,
+    })
+}
+
+/// Skips the records of an earlier run. A mapping still has to meet its fields in them.
+fn pass_over(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
+    for _ in 0..count {
+        let found = records
+            .find_next()?
+            .ok_or_else(|| Error::Changed("the input".into()))?;
+        mapping = mapping.filter(|mapping| !mapping.unmet().is_empty());
+        if mapping.is_some() {
+            records.parser().parse(found);
+        }
+    }
+    Ok(())
+}
+
+fn next_batch(
+    records: &mut Records,
+    lines_max: usize,
+    found: &mut u64,
+    digest: &Mutex<Digest>,
+) -> Result<Option<Batch<Vec<Found>>>> {
+    let (mut lines, mut bytes) = (Vec::with_capacity(lines_max), 0);
+    while lines.len() < lines_max
+        && bytes < BATCH_BYTES
+        && let Some(next) = records.find_next()?
+    {
+        bytes += next.bytes();
+        lines.push(next);
+    }
+    *found += lines.len() as u64;
+    let bookmark = blocks::encode(&(*found, digest.lock().seen()));
+    Ok((!lines.is_empty()).then(|| Batch {
+        lines,
+        units: records.bytes_read(),
+        bookmark,
+        is_doubtful: digest.lock().earlier.is_some(),
+    }))
+}
+
+/// A stream shows only at its end that it lacks a field. A mistyped bar would let its people in.
+fn require_fields(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
+    survey::check_met(mapping).or_else(|error| load.give_up().and(Err(error.into())))
+}
+
+fn settle(load: &Load<'_>, wanted: &Wanted, report: &mut Report) -> Result<()> {
+    let mut repeats = wanted.repeats();
+    load.settle(|settling, line| {
+        let (mut pending, text) = blocks::decode::<Pending>(&line.note)?;
+        pending.text = text.to_vec();
+        if settling.collides(&line) {
+            (pending, _) = repeats((pending, line.decode_item()?));
+        }
+        let result = if pending.is_wrong() {
+            None
+        } else {
+            settling.result(line)?
+        };
+        report.read(pending);
+        Ok(match result {
+            Some(result) => report.settled(result),
+            None => report.take_failure().map_or(Ok(()), Err),
+        }?)
+    })
+}
+
+impl survey::Sort for Sorter {
+    fn add(&mut self, claim: Claim) -> Result<(), holdfast_formats::Error> {
+        self.add(claim.map(u64::to_be_bytes).as_flattened(), b"")
+            .map_err(holdfast_formats::Error::internal)
+    }
+
+    fn visit(self, mut each: impl FnMut(Claim)) -> Result<(), holdfast_formats::Error> {
+        let visited = self.visit(|(mut claim, _)| {
+            each(std::array::from_fn(|_| claim.get_u64()));
+            Ok(())
+        });
+        visited.map_err(holdfast_formats::Error::internal)
+    }
+}

@@ -1,0 +1,111 @@
+//! Proves that a resumed load reads the bytes that the earlier run has read.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
+
+/// The beginning of an input.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Seen {
+    bytes: u64,
+    digest: u128,
+    has_ended: bool,
+}
+
+/// The digest of an input that is being read.
+#[derive(Default)]
+pub(super) struct Digest {
+    hasher: Xxh3,
+    bytes: u64,
+    has_ended: bool,
+    /// What the earlier run has read, until this one has read it too.
+    pub(super) earlier: Option<Seen>,
+    pub(super) differs: bool,
+}
+
+impl Digest {
+    pub(super) fn new(earlier: Option<Seen>) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Digest {
+            earlier,
+            ..Digest::default()
+        }))
+    }
+
+    /// What the next run has to find.
+    pub(super) fn seen(&self) -> Seen {
+        self.earlier.unwrap_or(Seen {
+            bytes: self.bytes,
+            digest: self.hasher.digest128(),
+            has_ended: self.has_ended,
+        })
+    }
+
+    /// Adds the next bytes. None mean the end.
+    fn add(&mut self, mut next: &[u8]) {
+        self.has_ended = next.is_empty();
+        let before = self.bytes;
+        self.bytes += next.len() as u64;
+        if let Some(earlier) = self
+            .earlier
+            .take_if(|earlier| self.has_ended || self.bytes > earlier.bytes)
+        {
+            let known;
+            (known, next) = next.split_at(next.len().min((earlier.bytes - before) as usize));
+            self.hasher.update(known);
+            self.differs = self.hasher.digest128() != earlier.digest || earlier.has_ended && !self.has_ended;
+        }
+        self.hasher.update(next);
+    }
+}
+
+/// An input that fails once it differs from the earlier run's.
+pub(super) struct Checked(pub(super) Box<dyn Read + Send>, pub(super) Arc<Mutex<Digest>>);
+
+impl Read for Checked {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        let mut digest = self.1.lock();
+        if !buffer.is_empty() {
+            digest.add(&buffer[..count]);
+        }
+        match digest.differs {
+            true => Err(io::Error::other("it has changed")),
+            false => Ok(count),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(earlier: Option<Seen>, parts: &[&str]) -> (Seen, bool) {
+        let digest = Digest::new(earlier);
+        let mut digest = digest.lock();
+        parts.iter().for_each(|part| digest.add(part.as_bytes()));
+        (digest.seen(), digest.differs)
+    }
+
+    #[test]
+    fn a_stream_must_begin_as_before_and_end_where_it_did() {
+        let (begun, ended) = (after(None, &["ab", "c"]).0, after(None, &["abc", ""]).0);
+        let cases: [(&[&str], bool, bool); 5] = [
+            (&["a", "bc", ""], false, false),
+            (&["a", "bcd"], false, true),
+            (&["abc", "d"], false, true),
+            (&["ab", ""], true, true),
+            (&["axc", ""], true, true),
+        ];
+        for (parts, from_begun, from_ended) in cases {
+            assert_eq!(
+                [begun, ended].map(|seen| after(Some(seen), parts).1),
+                [from_begun, from_ended],
+                "{parts:?}"
+            );
+        }
+        assert!(after(Some(begun), &["a", "bcd"]).0 == after(None, &["abcd"]).0);
+    }
+}

@@ -1,0 +1,117 @@
+//! The rows that the first leader of any other cluster writes: realms, keys and the feature level.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+use holdfast_accounts::normalize::NORMALIZER_VERSION;
+use holdfast_keys::{DataKey, Keyring, ReceiptKey};
+use holdfast_machine::{Expect, FEATURE_LEVEL, Mutation};
+use holdfast_storage::engine::{Batch, Direction, EngineError, Row, View};
+use holdfast_storage::schema::{founding, keys, passkey_sweep, realm, visit};
+use holdfast_types::{Family, RealmId, RealmNumber, Stamp};
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, Order, Result};
+
+/// The state before the first line. All its rows are in the family `Meta`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Founding {
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) realm: RealmNumber,
+    /// The rows of a line have this stamp plus its index.
+    pub(crate) stamp: Stamp,
+}
+
+impl Founding {
+    pub(crate) fn new(order: &Order, stamp: Stamp) -> Result<Self> {
+        let mut new = Founding {
+            rows: BTreeMap::new(),
+            realm: founding::DEFAULT,
+            stamp,
+        };
+        let default = founding::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL);
+        new.add(default.map_err(holdfast_formats::Error::internal)?);
+        let mut loaded = order.realm.clone();
+        loaded.config.search.complete();
+        new.add(match loaded.id == RealmId::default_realm() {
+            true => realm::mutation(&loaded, Expect::Absent),
+            false => realm::create(&new, &mut loaded)?,
+        });
+        new.realm = loaded.number;
+        let (mut stored, mut visit) = (keys::read(&new)?, visit::read(&new)?);
+        if let Some(root) = &order.root {
+            let receipt_key = ReceiptKey::new(&order.cluster.cluster_id.to_string(), DataKey::random());
+            let wrapped = order
+                .runtime
+                .block_on(root.wrap(&[receipt_key.seed().clone(), DataKey::random()]))?;
+            stored.value = keys::Keys::first(&receipt_key, wrapped, stamp.millis());
+            new.add(stored.mutation());
+        }
+        // Without these two, the first leader would read all rows in search of older ones.
+        visit.value = visit::Visit::of_nothing(stored.value.current());
+        new.add(visit.mutation());
+        new.add(passkey_sweep::step(&new, &Keyring::default())?.unwrap_or_default());
+        Ok(new)
+    }
+
+    fn add(&mut self, mutation: Mutation) {
+        for write in mutation.writes {
+            let (family, key) = write.row();
+            assert_eq!(family, Family::Meta);
+            self.rows.extend(
+                write
+                    .value(self.stamp)
+                    .map(|value| (key.to_vec(), value.to_vec())),
+            );
+        }
+    }
+
+    /// The data keys, and the ID of the one that seals.
+    pub(crate) fn open_keys(&self, order: &Order) -> Result<(Keyring, Option<u8>)> {
+        let stored = keys::read(self)?.value;
+        let ring = match (&order.root, stored.current()) {
+            (Some(root), Some(_)) => order
+                .runtime
+                .block_on(holdfast_backup::open_keys(root, &stored))?,
+            (None, None) => Keyring::default(),
+            _ => return Err(Error::Changed("[root_key] in the configuration".into())),
+        };
+        Ok((ring, stored.current()))
+    }
+
+    pub(crate) fn batch(&self) -> Batch {
+        let mut batch = Batch::default();
+        for (key, value) in self.rows.clone() {
+            batch.put(Family::Meta, key, value);
+        }
+        batch
+    }
+}
+
+impl View for Founding {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let value = (family == Family::Meta).then(|| self.rows.get(key)).flatten();
+        Ok(value.cloned().map(Bytes::from))
+    }
+
+    fn scan<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        let mut rows = Vec::from_iter(self.rows.clone());
+        rows.retain(|(key, _)| {
+            family == Family::Meta && RangeBounds::<[u8]>::contains(&(from, to), &key[..])
+        });
+        if direction == Direction::Backward {
+            rows.reverse();
+        }
+        Box::new(
+            rows.into_iter()
+                .map(|(key, value)| Ok((key.into(), value.into()))),
+        )
+    }
+}

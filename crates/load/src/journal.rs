@@ -1,0 +1,86 @@
+//! What is kept of each line until it is reported. A stream or a view cannot be read again.
+
+use bytes::Bytes;
+use holdfast_client::v1;
+use holdfast_types::Usage;
+use prost::Message;
+
+use crate::judge::Verdict;
+use crate::{Error, Result};
+
+/// A fast one, because most of the gain is that text and item repeat each other.
+const ZSTD_LEVEL: i32 = -1;
+
+/// A [line](crate::reading::Line), and what it does on the empty state.
+#[derive(Message)]
+#[prost(skip_debug)]
+pub(crate) struct Entry {
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) note: Bytes,
+    /// It stays encoded, because few lines need it again.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(crate) item: Option<Bytes>,
+    /// `None`: no rows were spilled, and the item must be evaluated in its turn.
+    #[prost(message, optional, tag = "4")]
+    pub(crate) result: Option<v1::ImportItemResult>,
+    #[prost(int64, tag = "5")]
+    pub(crate) accounts: i64,
+    #[prost(int64, tag = "6")]
+    pub(crate) held_accounts: i64,
+    #[prost(int64, tag = "7")]
+    pub(crate) account_bytes: i64,
+}
+
+#[derive(Message)]
+#[prost(skip_debug)]
+struct Entries {
+    #[prost(message, repeated, tag = "1")]
+    all: Vec<Entry>,
+}
+
+impl Entry {
+    pub(crate) fn keep(&mut self, verdict: Verdict) {
+        Usage {
+            accounts: self.accounts,
+            held_accounts: self.held_accounts,
+            account_bytes: self.account_bytes,
+            ..
+        } = verdict.growth;
+        self.result = Some(verdict.result);
+    }
+
+    pub(crate) fn growth(&self) -> Usage {
+        Usage {
+            accounts: self.accounts,
+            held_accounts: self.held_accounts,
+            account_bytes: self.account_bytes,
+            ..Usage::default()
+        }
+    }
+
+    pub(crate) fn decode_item(&self) -> Result<Option<v1::ImportItem>> {
+        self.item
+            .clone()
+            .map(v1::ImportItem::decode)
+            .transpose()
+            .map_err(Error::damaged)
+    }
+}
+
+pub(crate) fn pack(all: Vec<Entry>) -> Vec<u8> {
+    let plain = Entries { all }.encode_to_vec();
+    let mut packed = vec![0; zstd_safe::compress_bound(plain.len())];
+    let length = zstd_safe::compress(&mut packed[..], &plain, ZSTD_LEVEL);
+    packed.truncate(length.expect("the buffer has room for any result"));
+    packed
+}
+
+pub(crate) fn unpack(packed: &[u8]) -> Result<Vec<Entry>> {
+    let length = zstd_safe::get_frame_content_size(packed).map_err(Error::damaged)?;
+    let mut plain = vec![0; length.unwrap_or_default() as usize];
+    zstd_safe::decompress(&mut plain[..], packed)
+        .map_err(|code| Error::damaged(zstd_safe::get_error_name(code)))?;
+    Ok(Entries::decode(Bytes::from(plain)).map_err(Error::damaged)?.all)
+}

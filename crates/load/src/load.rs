@@ -1,0 +1,232 @@
+//! The beginning and the end of a load, and the checkpoint at which it continues after a crash.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_client::{new_request_id, v1};
+use holdfast_consensus::Unfounded;
+use holdfast_import::Summary;
+use holdfast_machine::State;
+use holdfast_types::Stamp;
+use holdfast_wire::convert::{accounts, import};
+use holdfast_wire::status::Problem;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::founding::Founding;
+use crate::judge::{Judge, SHARD, now, state_at};
+use crate::spill::{Layout, Spill};
+use crate::{Error, Order, Result, blocks};
+
+/// All that must be the same when a load continues, by its name in messages.
+pub(crate) type Facts = BTreeMap<String, String>;
+
+/// Only the release that has written a checkpoint continues at it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    facts: Facts,
+    pub(crate) import_id: String,
+    pub(crate) founding: Founding,
+    /// The key of the temporary files, sealed with the data key if there is one.
+    key: Vec<u8>,
+    pub(crate) layout: Layout,
+    /// The durable length of each temporary file.
+    pub(crate) lengths: Vec<u64>,
+    pub(crate) read: Position,
+    /// Whether the input has ended there.
+    pub(crate) is_read: bool,
+    /// The number of rows in the tables of the files that are sorted.
+    pub(crate) sorted_rows: u64,
+    /// Set once all rows are stored, as JSON.
+    summary: Option<String>,
+}
+
+/// How far the input has been read.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// The index of the last line.
+    pub(crate) index: u64,
+    /// Bytes of a file, or users of a view.
+    pub(crate) units: u64,
+    /// What the input needs to continue there.
+    pub(crate) bookmark: Option<Vec<u8>>,
+}
+
+/// A data directory that a load may fill.
+pub(crate) struct Directory<'o> {
+    order: &'o Order,
+    unfounded: Unfounded,
+    earlier: Option<Checkpoint>,
+}
+
+/// A load in progress.
+pub(crate) struct Load<'o> {
+    pub(crate) order: &'o Order,
+    unfounded: Unfounded,
+    pub(crate) checkpoint: Mutex<Checkpoint>,
+    pub(crate) judge: Judge,
+    pub(crate) spill: Spill,
+    pub(crate) layout: Layout,
+}
+
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// What the key of the temporary files is bound to.
+const KEY_NAME: &[u8] = b"load";
+
+impl<'o> Directory<'o> {
+    pub(crate) fn open(order: &'o Order) -> Result<Self> {
+        let (unfounded, noted) = Unfounded::open(order.engine.clone(), SHARD)?;
+        let decode = |noted: Vec<u8>| match blocks::decode::<&str>(&noted)? {
+            (RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
+            (other, _) => Err(Error::Changed(format!("the release (it was {other})"))),
+        };
+        // A load that has read nothing may have been refused, so its options do not bind this one.
+        let earlier = noted
+            .map(decode)
+            .transpose()?
+            .filter(|earlier| earlier.read.bookmark.is_some());
+        Ok(Directory {
+            order,
+            unfounded,
+            earlier,
+        })
+    }
+
+    /// Begins the load, or continues it. `options` has the mode of the import.
+    pub(crate) fn begin(
+        self,
+        mut facts: Facts,
+        options: v1::ImportOptions,
+        input_bytes: Option<u64>,
+    ) -> Result<Load<'o>> {
+        let Directory {
+            order,
+            unfounded,
+            earlier,
+        } = self;
+        facts.extend([
+            ("cluster.id".into(), order.cluster.cluster_id.to_string()),
+            ("the realm's name".into(), order.realm.id.to_string()),
+            ("a rule of the realm".into(), format!("{:?}", order.realm.config)),
+            ("--actor or --reason".into(), format!("{:?}", order.context)),
+        ]);
+        let is_new = earlier.is_none();
+        let mut checkpoint =
+            earlier.map_or_else(|| Checkpoint::new(order, facts.clone(), input_bytes), Ok)?;
+        if let Some((name, _)) = facts
+            .into_iter()
+            .find(|(name, fact)| checkpoint.facts.get(name) != Some(fact))
+        {
+            return Err(Error::Changed(name));
+        }
+        let (ring, key_id) = checkpoint.founding.open_keys(order)?;
+        let mut key = checkpoint.key.clone();
+        match key_id {
+            Some(id) if is_new => {
+                checkpoint.key = ring.seal(id, KEY_NAME, &key).expect("the data key is open")
+            }
+            Some(id) => key = ring.open(id, KEY_NAME, &key).map_err(Error::damaged)?,
+            None => {}
+        }
+        let key = key[..].try_into().map_err(Error::damaged)?;
+        let options = import::options(v1::ImportOptions {
+            parent: accounts::realm_name(&order.realm.id),
+            import_id: checkpoint.import_id.clone(),
+            context: order.context.clone(),
+            ..options
+        });
+        let options = options.map_err(|why| holdfast_formats::Error::invalid(Problem::from(why).message))?;
+        if is_new {
+            checkpoint.store(order, &unfounded)?;
+            remove_temporary_files(order)?;
+        } else {
+            order.observer.say("resuming the load");
+        }
+        Ok(Load {
+            order,
+            unfounded,
+            judge: Judge {
+                options,
+                state: state_at(checkpoint.founding.stamp),
+                ring: Arc::new(ring),
+                key_id,
+            },
+            spill: Spill::open(order.folder.clone(), key, &checkpoint.lengths)?,
+            layout: checkpoint.layout,
+            checkpoint: Mutex::new(checkpoint),
+        })
+    }
+}
+
+impl Checkpoint {
+    fn new(order: &Order, facts: Facts, input_bytes: Option<u64>) -> Result<Self> {
+        let layout = Layout::new(input_bytes, order.limits.range_bytes);
+        Ok(Checkpoint {
+            facts,
+            import_id: new_request_id().to_string(),
+            founding: Founding::new(order, Stamp::first_of(now()))?,
+            key: rand::random::<[u8; 32]>().to_vec(),
+            layout,
+            lengths: vec![0; layout.rows().end],
+            read: Position::default(),
+            is_read: false,
+            sorted_rows: 0,
+            summary: None,
+        })
+    }
+
+    fn store(&self, order: &Order, unfounded: &Unfounded) -> Result<()> {
+        Ok(order
+            .runtime
+            .block_on(unfounded.note(blocks::encode(&(RELEASE, self))))?)
+    }
+}
+
+impl Load<'_> {
+    /// Changes the checkpoint durably.
+    pub(crate) fn note(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<()> {
+        let mut checkpoint = self.checkpoint.lock();
+        change(&mut checkpoint);
+        checkpoint.store(self.order, &self.unfounded)
+    }
+
+    /// Makes the next load begin anew.
+    pub(crate) fn give_up(&self) -> Result<()> {
+        self.note(|checkpoint| checkpoint.read = Position::default())?;
+        remove_temporary_files(self.order)
+    }
+
+    /// Calls `store`, unless an earlier run has completed it. Then makes the directory a node's.
+    pub(crate) fn finish(&self, store: impl FnOnce() -> Result<Summary>) -> Result<Summary> {
+        let earlier = self.checkpoint.lock().summary.clone();
+        let summary = match earlier {
+            Some(summary) => serde_json::from_str(&summary).map_err(Error::damaged)?,
+            None => store()?,
+        };
+        self.note(|checkpoint| {
+            checkpoint.summary = Some(serde_json::json!(summary).to_string());
+            checkpoint.lengths.fill(0);
+        })?;
+        remove_temporary_files(self.order)?;
+        let stamp = self.judge.stamp(self.checkpoint.lock().read.index).next(now());
+        let state = State {
+            digest: rand::random(),
+            ..state_at(stamp)
+        };
+        self.order
+            .runtime
+            .block_on(self.unfounded.found(state, &self.order.cluster))?;
+        Ok(summary)
+    }
+}
+
+fn remove_temporary_files(order: &Order) -> Result<()> {
+    if order.folder.try_exists()? {
+        std::fs::remove_dir_all(&order.folder)?;
+        // No pass would find files that a power cut has brought back.
+        if let Some(parent) = order.folder.parent() {
+            std::fs::File::open(parent)?.sync_all()?;
+        }
+    }
+    Ok(order.runtime.block_on(order.engine.staging().discard(0))?)
+}

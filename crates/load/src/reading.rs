@@ -1,0 +1,250 @@
+//! Evaluates each line on the empty state, and spills what later stages need.
+//!
+//! The threads work in rounds. Between two rounds, the files have exactly the lines so far. They
+//! are synced during the next round, and only then does the checkpoint name their lengths.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use holdfast_accounts::Versioned;
+use holdfast_client::v1;
+use holdfast_storage::engine::{Direction, EngineError, Row, View};
+use holdfast_storage::schema;
+use holdfast_types::{Family, Realm, RealmNumber, thousands};
+use parking_lot::Mutex;
+use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::founding::Founding;
+use crate::journal::{self, Entry};
+use crate::load::{Load, Position};
+use crate::spill::JOURNAL;
+use crate::workers::in_order;
+use crate::{Error, Result, Stage};
+
+/// A crash loses up to two rounds.
+const ROUND_MAX: Duration = Duration::from_secs(30);
+
+/// A line of the input.
+pub(crate) struct Line {
+    /// From 1, and ascending.
+    pub(crate) index: u64,
+    /// `None`: the line is rejected as it is.
+    pub(crate) item: Option<v1::ImportItem>,
+    /// What the input needs to report the line.
+    pub(crate) note: Vec<u8>,
+}
+
+/// Lines that are not converted yet.
+pub(crate) struct Batch<T> {
+    pub(crate) lines: T,
+    /// These two are as in [`Position`], after the last line.
+    pub(crate) units: u64,
+    pub(crate) bookmark: Vec<u8>,
+    /// Whether the input may still turn out to have changed. No checkpoint may include it then.
+    pub(crate) is_doubtful: bool,
+}
+
+/// The empty state. It notes the claims that are read, which include all that are written.
+struct Touched {
+    state: Arc<Founding>,
+    hashes: Mutex<Vec<u64>>,
+}
+
+impl View for Touched {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if family == Family::Claim {
+            self.hashes.lock().push(xxh3_64(key));
+        }
+        self.state.get(family, key)
+    }
+
+    fn scan<'v>(
+        &'v self,
+        family: Family,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v> {
+        self.state.scan(family, from, to, direction)
+    }
+}
+
+/// The touch that stands for all rows of an account. A derived ID needs none.
+fn touch_of(id: &str) -> Option<u64> {
+    (!id.is_empty()).then(|| {
+        uuid::Uuid::try_parse(id).map_or_else(|_| xxh3_64(id.as_bytes()), |uuid| xxh3_64(uuid.as_bytes()))
+    })
+}
+
+pub(crate) fn realm_in(
+    view: &dyn View,
+    number: RealmNumber,
+    known: Option<&Arc<Versioned<Realm>>>,
+) -> Result<Arc<Versioned<Realm>>> {
+    schema::realm::read_again(view, number, known)?.ok_or_else(|| Error::damaged("its realm is missing"))
+}
+
+impl Load<'_> {
+    /// Reads the batches behind the checkpoint. The input has about `total` units.
+    pub(crate) fn read<T>(
+        &self,
+        total: Option<u64>,
+        mut batches: impl Iterator<Item = Result<Batch<T>>> + Send,
+        convert: impl Fn(T) -> Result<Vec<Line>> + Sync,
+    ) -> Result<()> {
+        let (limits, observer) = (self.order.limits, &self.order.observer);
+        let (state, mut read, mut is_read) = {
+            let checkpoint = self.checkpoint.lock();
+            (
+                Arc::new(checkpoint.founding.clone()),
+                checkpoint.read.clone(),
+                checkpoint.is_read,
+            )
+        };
+        if is_read {
+            return batches
+                .next()
+                .transpose()?
+                .map_or(Ok(()), |_| Err(Error::Changed("the input".into())));
+        }
+        observer.begin(Stage::Reading, read.units, total);
+        let work = |batch: Batch<T>| {
+            let entries = self.evaluate_all(&state, convert(batch.lines)?)?;
+            let read = Position {
+                index: entries.last().map_or(0, |last| last.index),
+                units: batch.units,
+                bookmark: Some(batch.bookmark),
+            };
+            Ok((read, journal::pack(entries)))
+        };
+        let (began, mut unsynced) = (Instant::now(), None);
+        while !is_read {
+            let end = Instant::now() + (began.elapsed() / 4).min(ROUND_MAX).max(limits.round);
+            let (is_first, is_synced, mut is_over) = (unsynced.is_none(), AtomicBool::new(false), false);
+            let round = std::iter::from_fn(|| {
+                let next = (!is_over).then(|| batches.next())?;
+                is_read = next.is_none();
+                is_over = matches!(&next, Some(Ok(batch)) if !batch.is_doubtful)
+                    && Instant::now() >= end
+                    && is_synced.load(Ordering::Relaxed);
+                next
+            });
+            std::thread::scope(|scope| {
+                let syncing = scope.spawn(|| {
+                    let synced = unsynced.take().map_or(Ok(()), |round| self.sync(round));
+                    is_synced.store(true, Ordering::Relaxed);
+                    synced
+                });
+                let done = in_order(
+                    limits.threads,
+                    4 * limits.threads,
+                    round,
+                    work,
+                    |(next, packed)| {
+                        observer.advance(next.units.saturating_sub(read.units));
+                        read = Position {
+                            index: next.index.max(read.index),
+                            ..next
+                        };
+                        self.spill.add(JOURNAL, b"", &packed)
+                    },
+                );
+                syncing.join().expect("syncing does not panic").and(done)
+            })?;
+            let lengths = self.spill.flush()?;
+            self.require_room(
+                &lengths,
+                &read,
+                if is_read { Some(read.units) } else { total },
+                is_first,
+            )?;
+            unsynced = Some((lengths, read.clone(), is_read));
+        }
+        unsynced.map_or(Ok(()), |round| self.sync(round))
+    }
+
+    fn sync(&self, round: (Vec<u64>, Position, bool)) -> Result<()> {
+        self.spill.sync()?;
+        self.note(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
+    }
+
+    /// Estimates the disk for the whole input from the lines so far.
+    fn require_room(&self, lengths: &[u64], read: &Position, total: Option<u64>, tells: bool) -> Result<()> {
+        // Tables replace the files of rows. One that is being sorted also has its runs and tables.
+        let mut rows = lengths[self.layout.rows()].to_vec();
+        rows.sort_unstable();
+        let spilled: u64 = lengths.iter().sum();
+        let peak = spilled + 2 * rows.iter().rev().take(self.order.limits.sorters()).sum::<u64>();
+        let scaled =
+            |to: u64, from: u64| (u128::from(peak) * u128::from(to) / u128::from(from.max(1))) as u64;
+        let needed = total.map_or(0, |total| scaled(total, read.units)).max(peak);
+        if tells {
+            let mib = |bytes: u64| thousands(bytes.div_ceil(1 << 20));
+            self.order.observer.say(&match total {
+                Some(_) => format!("the load needs about {} MiB of the disk", mib(needed)),
+                None => format!(
+                    "the load needs about {} MiB of the disk for a million lines",
+                    mib(scaled(1_000_000, read.index))
+                ),
+            });
+        }
+        let needed_bytes = needed - spilled;
+        match self.order.engine.usage()?.disk_free_bytes {
+            Some(free_bytes) if free_bytes < needed_bytes => Err(Error::NoRoom {
+                needed_bytes,
+                free_bytes,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn evaluate_all(&self, state: &Arc<Founding>, lines: Vec<Line>) -> Result<Vec<Entry>> {
+        let realm = realm_in(&**state, state.realm, None)?;
+        let view = Arc::new(Touched {
+            state: state.clone(),
+            hashes: Mutex::default(),
+        });
+        lines
+            .into_iter()
+            .map(|line| self.evaluate(&view, &realm, line))
+            .collect()
+    }
+
+    fn evaluate(&self, view: &Arc<Touched>, realm: &Arc<Versioned<Realm>>, line: Line) -> Result<Entry> {
+        let Line { index, item, note } = line;
+        let mut entry = Entry {
+            index,
+            note: note.into(),
+            ..Entry::default()
+        };
+        let Some(item) = item else { return Ok(entry) };
+        entry.item = Some(item.encode_to_vec().into());
+        view.hashes.lock().extend(touch_of(&item.account_id));
+        let verdict = self.judge.decide(view.clone(), realm, item)?;
+        for hash in view.hashes.lock().drain(..) {
+            let touch = u128::from(hash) << 64 | u128::from(index);
+            self.spill
+                .add(self.layout.of_touch(hash), &touch.to_be_bytes(), b"")?;
+        }
+        // All lines share these rows, such as the ledger's last number. So this one is deferred.
+        if verdict.writes.iter().any(|write| write.row().0 == Family::Meta) {
+            return Ok(entry);
+        }
+        for write in &verdict.writes {
+            let (family, key) = write.row();
+            if let Some(value) = write.value(self.judge.stamp(index)) {
+                self.spill.add(
+                    self.layout.of_row(family, key),
+                    &[&[family as u8], &key[..]].concat(),
+                    &value,
+                )?;
+            }
+        }
+        entry.keep(verdict);
+        Ok(entry)
+    }
+}

@@ -1,0 +1,120 @@
+//! Sorts pairs by their keys, in a fixed amount of memory.
+//!
+//! What does not fit is written as sorted runs, which are merged at the end. Their file has no
+//! name, and its key is only in memory, so a crash leaves nothing behind.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_storage::engine::Row;
+
+use crate::Result;
+use crate::blocks::{self, BLOCK_BYTES, Blocks};
+
+/// The first bytes of a key, which decide most comparisons, and where its pair is.
+type Entry = ([u64; 2], usize);
+
+pub(crate) struct Sorter {
+    folder: PathBuf,
+    bytes_max: usize,
+    pairs: Vec<u8>,
+    entries: Vec<Entry>,
+    file: Option<Arc<Blocks>>,
+    runs: Vec<Range<u64>>,
+}
+
+impl Sorter {
+    pub(crate) fn new(folder: &Path, bytes_max: usize) -> Self {
+        // Only the pages that are used take memory, and growing would copy them.
+        Sorter {
+            folder: folder.to_owned(),
+            bytes_max,
+            pairs: Vec::with_capacity(bytes_max),
+            entries: Vec::new(),
+            file: None,
+            runs: Vec::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        // The caller may keep each sorted pair as a row.
+        let beside = (self.entries.len() + 1) * (size_of::<Entry>() + size_of::<Row>());
+        if self.pairs.len() + key.len() + value.len() + beside > self.bytes_max {
+            self.write_run()?;
+        }
+        let (mut first, length) = ([0; 16], key.len().min(16));
+        first[..length].copy_from_slice(&key[..length]);
+        let first = u128::from_be_bytes(first);
+        self.entries
+            .push(([(first >> 64) as u64, first as u64], self.pairs.len()));
+        blocks::push(&mut self.pairs, key, value);
+        Ok(())
+    }
+
+    fn sort(&mut self) {
+        let key = |at: usize| blocks::take(&mut &self.pairs[at..]);
+        self.entries
+            .sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
+    }
+
+    fn write_run(&mut self) -> Result<()> {
+        self.sort();
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(Arc::new(Blocks::new(
+                tempfile::tempfile_in(&self.folder)?,
+                0,
+                rand::random(),
+            ))),
+        };
+        let start = self.runs.last().map_or(0, |run| run.end);
+        let (mut end, mut block) = (start, Vec::new());
+        for (_, at) in self.entries.drain(..) {
+            let pair = &mut &self.pairs[at..];
+            blocks::push(&mut block, blocks::take(pair), blocks::take(pair));
+            if block.len() >= BLOCK_BYTES {
+                file.append(&mut end, &mut block)?;
+            }
+        }
+        file.append(&mut end, &mut block)?;
+        self.pairs.clear();
+        self.runs.push(start..end);
+        Ok(())
+    }
+
+    /// Visits all pairs in the order of their keys.
+    pub(crate) fn visit(mut self, mut each: impl FnMut(Row) -> Result<()>) -> Result<()> {
+        let Some(file) = self.file.clone() else {
+            self.sort();
+            let pairs = Bytes::from(self.pairs);
+            return self.entries.into_iter().try_for_each(|(_, at)| {
+                let pair = &mut &pairs[at..];
+                each((
+                    pairs.slice_ref(blocks::take(pair)),
+                    pairs.slice_ref(blocks::take(pair)),
+                ))
+            });
+        };
+        self.write_run()?;
+        drop((self.pairs, self.entries));
+        let mut runs: Vec<_> = self.runs.into_iter().map(|run| file.clone().pairs(run)).collect();
+        let mut heads = BinaryHeap::new();
+        for (number, run) in runs.iter_mut().enumerate() {
+            heads.extend(run.next().transpose()?.map(|pair| Reverse((pair, number))));
+        }
+        while let Some(Reverse((pair, number))) = heads.pop() {
+            each(pair)?;
+            heads.extend(
+                runs[number]
+                    .next()
+                    .transpose()?
+                    .map(|pair| Reverse((pair, number))),
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! Turns each file of rows into staged tables, and deletes it.
+//!
+//! The tables of one file are written one after the other. So after a crash, the file continues
+//! behind the rows that its tables have.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use holdfast_machine::envelope;
+use holdfast_storage::engine::Row;
+use holdfast_storage::staging::StagedTable;
+use holdfast_types::Family;
+use serde::{Deserialize, Serialize};
+
+use crate::comparing::Lines;
+use crate::load::Load;
+use crate::sorter::Sorter;
+use crate::workers::in_order;
+use crate::{Error, Result, Stage, blocks};
+
+/// What is stored with a table.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    file: usize,
+    rows: u64,
+    /// The number of the file's rows up to the end of this table.
+    through: u64,
+}
+
+impl Load<'_> {
+    /// The staged tables, and the number of their rows by file.
+    fn staged(&self) -> Result<(Vec<StagedTable>, BTreeMap<usize, u64>)> {
+        let tables = self
+            .order
+            .runtime
+            .block_on(self.order.engine.staging().staged())?;
+        let mut counts = BTreeMap::new();
+        for table in &tables {
+            let (note, _) = blocks::decode::<Note>(&table.note)?;
+            let count: &mut u64 = counts.entry(note.file).or_default();
+            *count += note.rows;
+            if *count != note.through {
+                return Err(Error::damaged("a table is missing"));
+            }
+        }
+        Ok((tables, counts))
+    }
+
+    /// Returns the tables with the rows of all lines that are not deferred.
+    pub(crate) fn sort(&self, deferred: &Lines) -> Result<Vec<StagedTable>> {
+        let (order, (tables, earlier)) = (self.order, self.staged()?);
+        let next = tables.last().map_or(0, |last| last.number + 1);
+        order.runtime.block_on(order.engine.staging().discard(next))?;
+        let next = AtomicU64::new(next);
+        let files = self.layout.rows().filter(|file| self.spill.bytes(*file) > 0);
+        order.observer.begin(
+            Stage::Sorting,
+            0,
+            Some(files.clone().map(|file| self.spill.bytes(file)).sum()),
+        );
+        let sort = |file: usize| {
+            let rows = self.sort_file(file, earlier.get(&file).copied().unwrap_or(0), deferred, &next)?;
+            self.note(|checkpoint| {
+                checkpoint.lengths[file] = 0;
+                checkpoint.sorted_rows += rows;
+            })?;
+            order.observer.advance(self.spill.bytes(file));
+            self.spill.remove(file)
+        };
+        in_order(
+            order.limits.sorters(),
+            self.layout.rows().len(),
+            files.map(Ok),
+            sort,
+            Ok,
+        )?;
+        let (tables, counts) = self.staged()?;
+        let (found, sorted) = (counts.values().sum::<u64>(), self.checkpoint.lock().sorted_rows);
+        if found != sorted {
+            return Err(Error::damaged(format!(
+                "its tables have {found} rows instead of {sorted}"
+            )));
+        }
+        Ok(tables)
+    }
+
+    /// Stages the rows of a file behind the first `done`. Returns the number of all its rows.
+    fn sort_file(&self, file: usize, done: u64, deferred: &Lines, next: &AtomicU64) -> Result<u64> {
+        let order = self.order;
+        let mut sorter = Sorter::new(&order.folder, order.limits.sort_bytes);
+        for pair in self.spill.pairs(file)? {
+            let (key, value) = pair?;
+            let stamp = envelope::decode(&value).map_err(Error::damaged)?.stamp;
+            if !deferred.has(self.judge.index(stamp)) {
+                sorter.add(&key, &value)?;
+            }
+        }
+        let stage = |last: &[u8], through: u64, rows: Vec<Row>| -> Result<()> {
+            if rows.is_empty() {
+                return Ok(());
+            }
+            let family = Family::from_u8(last[0]).ok_or_else(|| Error::damaged("a row has no family"))?;
+            let note = blocks::encode(&Note {
+                file,
+                rows: rows.len() as u64,
+                through,
+            });
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            Ok(order
+                .runtime
+                .block_on(order.engine.staging().stage(number, family, rows, note.into()))?)
+        };
+        let (mut last, mut count, mut rows, mut bytes) = (Bytes::new(), 0, Vec::new(), 0);
+        sorter.visit(|(key, value)| {
+            if key == last {
+                return Err(Error::damaged("two lines have written the same row"));
+            }
+            if key.first() != last.first() || bytes >= order.limits.sort_bytes {
+                stage(&last, count, std::mem::take(&mut rows))?;
+                bytes = 0;
+            }
+            if count >= done {
+                bytes += key.len() + value.len() + size_of::<Row>();
+                rows.push((key.slice(1..), value));
+            }
+            (last, count) = (key, count + 1);
+            Ok(())
+        })?;
+        stage(&last, count, rows)?;
+        Ok(count)
+    }
+}

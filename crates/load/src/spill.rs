@@ -1,0 +1,141 @@
+//! The temporary files that `reading` fills, and what goes into which.
+//!
+//! They are numbered: the journal of all lines, then the files of touches, then those of rows. No
+//! two files of rows have overlapping keys, so each is sorted by itself.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use holdfast_storage::engine::Row;
+use holdfast_types::Family;
+use parking_lot::Mutex;
+
+use crate::blocks::{self, BLOCK_BYTES, Blocks};
+use crate::{Error, Result};
+
+pub(crate) const JOURNAL: usize = 0;
+
+/// The files for this many ranges of slots.
+#[derive(Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Layout(usize);
+
+impl Layout {
+    /// Each range has a block in memory.
+    const RANGES_MAX: u64 = 1024;
+
+    pub(crate) fn new(input_bytes: Option<u64>, range_bytes: u64) -> Self {
+        let ranges = input_bytes.map_or(Self::RANGES_MAX / 4, |bytes| bytes.div_ceil(range_bytes));
+        Layout(ranges.clamp(1, Self::RANGES_MAX) as usize)
+    }
+
+    pub(crate) fn touches(self) -> Range<usize> {
+        1..1 + self.0.div_ceil(2)
+    }
+
+    /// The first has the families whose keys do not begin with a slot.
+    pub(crate) fn rows(self) -> Range<usize> {
+        self.touches().end..self.touches().end + 1 + self.0
+    }
+
+    pub(crate) fn of_touch(self, hash: u64) -> usize {
+        self.touches().start + hash as usize % self.touches().len()
+    }
+
+    pub(crate) fn of_row(self, family: Family, key: &[u8]) -> usize {
+        use Family::{Account, Activity, Claim, Credential};
+        self.rows().start
+            + match (family, key) {
+                (Account | Credential | Activity | Claim, [_, _, high, low, ..]) => {
+                    1 + ((usize::from(u16::from_be_bytes([*high, *low])) * self.0) >> 16)
+                }
+                _ => 0,
+            }
+    }
+}
+
+/// The files. One is open only while it is used, because there may be more than a process can have.
+pub(crate) struct Spill {
+    folder: PathBuf,
+    key: [u8; 32],
+    /// The length of each file, and its next block.
+    ends: Vec<Mutex<(u64, Vec<u8>)>>,
+}
+
+impl Spill {
+    /// Cuts the files to the lengths of a checkpoint.
+    pub(crate) fn open(folder: PathBuf, key: [u8; 32], lengths: &[u64]) -> Result<Self> {
+        fs::create_dir_all(&folder)?;
+        let ends = lengths
+            .iter()
+            .map(|length| Mutex::new((*length, Vec::new())))
+            .collect();
+        let spill = Spill { folder, key, ends };
+        for (number, length) in lengths.iter().enumerate() {
+            let file = File::options()
+                .create(true)
+                .append(true)
+                .open(spill.path(number))?;
+            if file.metadata()?.len() < *length {
+                return Err(Error::damaged(format!(
+                    "the temporary file {number} is missing or too short"
+                )));
+            }
+            file.set_len(*length)?;
+        }
+        for folder in spill.folder.ancestors().take(2) {
+            File::open(folder)?.sync_all()?;
+        }
+        Ok(spill)
+    }
+
+    fn path(&self, number: usize) -> PathBuf {
+        self.folder.join(number.to_string())
+    }
+
+    fn blocks(&self, number: usize) -> Result<Blocks> {
+        let file = File::options().read(true).write(true).open(self.path(number))?;
+        Ok(Blocks::new(file, number as u64, self.key))
+    }
+
+    pub(crate) fn add(&self, number: usize, key: &[u8], value: &[u8]) -> Result<()> {
+        let (end, block) = &mut *self.ends[number].lock();
+        blocks::push(block, key, value);
+        if block.len() >= BLOCK_BYTES {
+            self.blocks(number)?.append(end, block)?;
+        }
+        Ok(())
+    }
+
+    /// Writes all pairs so far, and returns the lengths of the files.
+    pub(crate) fn flush(&self) -> Result<Vec<u64>> {
+        let flush = |number: usize| {
+            let (end, block) = &mut *self.ends[number].lock();
+            if !block.is_empty() {
+                self.blocks(number)?.append(end, &mut std::mem::take(block))?;
+            }
+            Ok(*end)
+        };
+        (0..self.ends.len()).map(flush).collect()
+    }
+
+    pub(crate) fn sync(&self) -> Result<()> {
+        for number in (0..self.ends.len()).filter(|number| self.bytes(*number) > 0) {
+            File::open(self.path(number))?.sync_data()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn bytes(&self, number: usize) -> u64 {
+        self.ends[number].lock().0
+    }
+
+    pub(crate) fn pairs(&self, number: usize) -> Result<impl Iterator<Item = Result<Row>> + use<>> {
+        Ok(Arc::new(self.blocks(number)?).pairs(0..self.bytes(number)))
+    }
+
+    pub(crate) fn remove(&self, number: usize) -> Result<()> {
+        Ok(fs::remove_file(self.path(number))?)
+    }
+}

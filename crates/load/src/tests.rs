@@ -1,0 +1,258 @@
+//! Loads on the simulated disk, with tiny limits and with power cuts in each stage.
+//! `tests/stories/load` compares loads with real imports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Write;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_consensus::{NewCluster, PeerAddresses, Restoration, RestoreError};
+use holdfast_import::{Reading, Screen, Summary};
+use holdfast_storage::faulty::FaultyDisk;
+use holdfast_storage::schema::{account, founding, realm, usage};
+use holdfast_types::{ClusterId, Family, RealmId, ShardId, SplitMix64};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::{Error, Limits, Observer, Order, Result, Stage, from_file};
+
+/// Cuts the power after so many steps of a stage.
+struct Cutter {
+    disk: FaultyDisk,
+    stage: Mutex<Stage>,
+    cut: Mutex<Option<(Stage, u64)>>,
+}
+
+impl Observer for Cutter {
+    fn begin(&self, stage: Stage, _done: u64, _total: Option<u64>) {
+        *self.stage.lock() = stage;
+    }
+
+    fn advance(&self, _units: u64) {
+        if let Some((stage, left @ 1..)) = &mut *self.cut.lock()
+            && *stage == *self.stage.lock()
+        {
+            *left -= 1;
+            if *left == 0 {
+                self.disk.crash();
+            }
+        }
+    }
+
+    fn say(&self, _text: &str) {}
+}
+
+struct Dark;
+
+impl Screen for Dark {
+    fn say(&self, _text: &str) {}
+
+    fn table(&self, _head: &[&str], _rows: Vec<Vec<String>>) -> String {
+        String::new()
+    }
+}
+
+/// A file with chains of collisions, and what becomes of it if the first line always wins.
+struct Case {
+    disk: FaultyDisk,
+    home: tempfile::TempDir,
+    runtime: tokio::runtime::Runtime,
+    accounts: BTreeMap<String, BTreeSet<String>>,
+    rejected: Vec<u64>,
+}
+
+impl Case {
+    fn new(seed: u64) -> Self {
+        let (mut random, mut text) = (SplitMix64::new(seed), String::new());
+        let (mut accounts, mut rejected) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        for line in 1..=600 {
+            let id = format!("u{}", random.below(2_000));
+            let emails = BTreeSet::from([(); 2].map(|()| format!("m{}@example.org", random.below(2_000))));
+            let identifiers: Value = emails
+                .iter()
+                .map(|email| json!({ "kind": "email", "value": email }))
+                .collect();
+            text += &format!("{}\n", json!({ "account_id": id, "identifiers": identifiers }));
+            match !accounts.contains_key(&id) && accounts.values().all(|held| held.is_disjoint(&emails)) {
+                true => drop(accounts.insert(id, emails)),
+                false => rejected.push(line),
+            }
+        }
+        let home = tempfile::tempdir().unwrap();
+        fs::write(home.path().join("input"), text).unwrap();
+        Case {
+            disk: FaultyDisk::new(seed),
+            home,
+            runtime: tokio::runtime::Runtime::new().unwrap(),
+            accounts,
+            rejected,
+        }
+    }
+
+    fn load(&self, cut: Option<(Stage, u64)>) -> Result<Summary> {
+        let [peer, client, admin] = ["a:1", "a:2", "a:3"].map(str::to_owned);
+        let order = Order {
+            engine: Arc::new(self.disk.open().unwrap()),
+            folder: self.home.path().join("load"),
+            cluster: NewCluster {
+                cluster_id: ClusterId(uuid::Uuid::from_u128(7)),
+                node_id: 1,
+                addresses: PeerAddresses {
+                    peer,
+                    client,
+                    admin,
+                    directory: None,
+                },
+            },
+            root: None,
+            realm: founding::fresh_realm(RealmId::default_realm()).unwrap(),
+            context: None,
+            limits: Limits {
+                threads: 3,
+                sort_bytes: 4_000,
+                range_bytes: 16_000,
+                batch_lines: 7,
+                round: Duration::ZERO,
+            },
+            observer: Arc::new(Cutter {
+                disk: self.disk.clone(),
+                stage: Mutex::new(Stage::Reading),
+                cut: Mutex::new(cut),
+            }),
+            runtime: self.runtime.handle().clone(),
+        };
+        let reading = Reading {
+            file: self.home.path().join("input"),
+            rejects: Some(self.home.path().join("rejects")),
+            ..Reading::default()
+        };
+        from_file(&order, &reading, Box::new(Dark), false)
+    }
+
+    fn interrupt(&self, stage: Stage, steps: u64) {
+        let error = self.load(Some((stage, steps))).unwrap_err();
+        assert!(
+            matches!(error, Error::Directory(RestoreError::Engine(_))),
+            "{stage:?}: {error}"
+        );
+        // What was not synced may be anything.
+        for entry in fs::read_dir(self.home.path().join("load")).unwrap() {
+            let mut file = fs::File::options()
+                .append(true)
+                .open(entry.unwrap().path())
+                .unwrap();
+            file.write_all(b"half a block").unwrap();
+        }
+    }
+
+    fn complete(&self) {
+        assert_eq!(self.load(None).unwrap().document["created"], self.accounts.len());
+        let view = self.disk.durable();
+        let realm = realm::read(&*view, founding::DEFAULT).unwrap().unwrap().value;
+        let stored = account::accounts_after(&*view, &realm, None).map(|row| {
+            let account = row.unwrap().value;
+            (
+                account.id.to_string(),
+                account.identifiers.into_iter().map(|one| one.value).collect(),
+            )
+        });
+        assert_eq!(stored.collect::<BTreeMap<_, BTreeSet<_>>>(), self.accounts);
+        assert_eq!(
+            view.scan_once(Family::Claim, Bound::Unbounded).count(),
+            self.accounts.values().flatten().count()
+        );
+        assert_eq!(
+            usage::of_realm(&*view, realm.number).unwrap().unwrap().accounts,
+            self.accounts.len() as i64
+        );
+        let rejects = fs::read_to_string(self.home.path().join("rejects")).unwrap();
+        let lines = rejects.lines().map(|entry| {
+            serde_json::from_str::<Value>(entry).unwrap()["line"]
+                .as_u64()
+                .unwrap()
+        });
+        assert_eq!(lines.collect::<Vec<_>>(), self.rejected);
+        assert!(!self.home.path().join("load").exists());
+    }
+}
+
+#[test]
+fn the_first_line_wins_whenever_the_power_is_cut() {
+    for seed in 0..12 {
+        let (case, mut random) = (Case::new(seed), SplitMix64::new(seed));
+        for (stage, steps) in [
+            (Stage::Reading, 80),
+            (Stage::Comparing, 2),
+            (Stage::Sorting, 4),
+            (Stage::Settling, 80),
+            (Stage::Settling, 80),
+        ] {
+            if random.below(4) > 0 {
+                case.interrupt(stage, 1 + random.below(steps));
+            }
+        }
+        case.complete();
+        assert!(matches!(
+            case.load(None),
+            Err(Error::Directory(RestoreError::InUse { .. }))
+        ));
+    }
+}
+
+#[test]
+fn a_changed_input_and_a_damaged_file_are_refused() {
+    let case = Case::new(1);
+    case.interrupt(Stage::Comparing, 1);
+    for (name, cause) in [
+        ("input", "the input has changed"),
+        ("load/1", "damaged"),
+        ("load/7", "damaged"),
+        ("load/0", "damaged"),
+    ] {
+        let path = case.home.path().join(name);
+        let whole = fs::read(&path).unwrap();
+        let mut flipped = whole.clone();
+        flipped[whole.len() / 2] ^= 1;
+        for wrong in [&flipped[..], &whole[..100]] {
+            fs::write(&path, wrong).unwrap();
+            let error = case.load(None).unwrap_err().to_string();
+            assert!(error.contains(cause), "{name}: {error}");
+        }
+        fs::write(&path, whole).unwrap();
+    }
+    case.complete();
+}
+
+#[test]
+fn a_small_disk_is_refused_and_a_larger_one_completes_the_load() {
+    let case = Case::new(2);
+    case.disk.configure(|faults| faults.capacity_bytes = Some(2_000));
+    assert!(matches!(case.load(None), Err(Error::NoRoom { .. })));
+    case.disk.configure(|faults| faults.capacity_bytes = None);
+    case.complete();
+}
+
+#[test]
+fn a_load_and_a_restore_leave_each_other_alone() {
+    let restore = |case: &Case| {
+        case.runtime
+            .block_on(Restoration::begin(
+                Arc::new(case.disk.open().unwrap()),
+                ShardId(0),
+                "monday",
+                0,
+            ))
+            .map(drop)
+    };
+    let (loaded, restored) = (Case::new(3), Case::new(4));
+    loaded.interrupt(Stage::Sorting, 1);
+    assert!(matches!(restore(&loaded), Err(RestoreError::Unfinished("load"))));
+    loaded.complete();
+    restore(&restored).unwrap();
+    assert!(matches!(
+        restored.load(None),
+        Err(Error::Directory(RestoreError::Unfinished("restore")))
+    ));
+}

@@ -1,0 +1,111 @@
+//! A load that begins a move. Each user becomes what the mirror would make of it.
+
+use holdfast_client::v1;
+use holdfast_import::Summary;
+use holdfast_moving::{Loader, Move};
+use holdfast_types::{Mirror, thousands};
+use holdfast_wire::convert::realms;
+use serde_json::json;
+
+use crate::judge::CALLER;
+use crate::load::{Directory, Load};
+use crate::reading::{Batch, Line};
+use crate::{Order, Result, blocks};
+
+/// About what a user would take in a file.
+const USER_BYTES: u64 = 700;
+/// This many users with problems are queued together.
+const QUEUED_TOGETHER: usize = 2_000;
+
+/// Loads the view of a move, or continues its load. `confirm` is the realm's ID, or empty. It
+/// allows the load to take the move over from another cluster.
+pub fn from_view(mut order: Order, moving: &Move, confirm: &str) -> Result<Summary> {
+    let (runtime, generation) = (order.runtime.clone(), order.realm.revision);
+    let cluster = order.cluster.cluster_id.to_string();
+    let loader = runtime.block_on(moving.loader(&realms::to_message(&order.realm), &cluster))?;
+    order.realm.config.mirror = Some(Mirror {
+        source: loader.source.clone(),
+        caller: CALLER.to_owned(),
+        is_switched: false,
+        generation,
+    });
+    let options = v1::ImportOptions {
+        mode: v1::ImportMode::Mirror.into(),
+        mirror_generation: generation,
+        ..v1::ImportOptions::default()
+    };
+    let load =
+        Directory::open(&order)?.begin(loader.facts.clone(), options, Some(loader.estimate * USER_BYTES))?;
+    let id = load.judge.options.import_id.to_string();
+    match load.checkpoint.lock().read.bookmark {
+        None => runtime.block_on(loader.begin(&id, confirm))?,
+        Some(_) => runtime.block_on(loader.require_own(&id))?,
+    }
+    load.finish(|| {
+        read(&load, &loader)?;
+        let (users, queued) = settle(&load, &loader)?;
+        runtime.block_on(loader.end(&id, users))?;
+        Ok(Summary {
+            document: json!({ "users": users, "queued": queued }),
+            text: format!(
+                "users: {}; queued for `holdfast move run` because of a problem: {}",
+                thousands(users),
+                thousands(queued)
+            ),
+            rejected: 0,
+        })
+    })
+}
+
+fn read(load: &Load<'_>, loader: &Loader<'_>) -> Result<()> {
+    let read = load.checkpoint.lock().read.clone();
+    // The outer `None` is the end of the view, and the inner one its beginning.
+    let mut after: Option<Option<String>> = match &read.bookmark {
+        Some(bookmark) => blocks::decode(bookmark)?.0,
+        None => Some(None),
+    };
+    let mut units = read.units;
+    let pages = std::iter::from_fn(|| {
+        let page = load.order.runtime.block_on(loader.page(after.take()?.as_deref()));
+        Some(page.map_err(Into::into).map(|(rows, last)| {
+            let before = units;
+            (after, units) = (last.map(Some), units + rows.count());
+            Batch {
+                lines: (before, rows),
+                units,
+                bookmark: blocks::encode(&after),
+                is_doubtful: false,
+            }
+        }))
+    });
+    load.read(Some(loader.estimate), pages, |(before, rows)| {
+        let lines = (before + 1..)
+            .zip(loader.items(rows))
+            .map(|(index, (item, has_problem))| Line {
+                index,
+                note: blocks::encode(&(&item.account_id, has_problem)),
+                item: Some(v1::ImportItem { index, ..item }),
+            });
+        Ok(lines.collect())
+    })
+}
+
+/// Returns the number of users, and of those that it has queued.
+fn settle(load: &Load<'_>, loader: &Loader<'_>) -> Result<(u64, u64)> {
+    let queue = |ids: Vec<String>| load.order.runtime.block_on(loader.queue(&ids));
+    let (mut users, mut queued, mut waiting) = (0, 0, Vec::new());
+    load.settle(|settling, line| {
+        let ((id, has_problem), _) = blocks::decode::<(String, bool)>(&line.note)?;
+        users += 1;
+        if settling.result(line)?.is_none_or(|result| result.code != 0) || has_problem {
+            queued += 1;
+            waiting.push(id);
+        }
+        if waiting.len() >= QUEUED_TOGETHER {
+            queue(std::mem::take(&mut waiting))?;
+        }
+        Ok(())
+    })?;
+    queue(waiting)?;
+    Ok((users, queued))
+}

@@ -1,0 +1,44 @@
+//! Compares all users with their accounts, for `check` and `verify`.
+//!
+//! One connection reads the pages. Several are converted and compared at once, each on a stream of
+//! its own, because a node works through one stream in order.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use futures::{Stream, TryStreamExt, stream};
+
+use crate::Attempt;
+use crate::importer::{Importer, Results};
+use crate::session::Session;
+use crate::view::Users;
+
+/// Half of the streams that a node allows by default. `run` needs two more.
+const STREAMS_MAX: usize = 8;
+
+impl Session<'_> {
+    /// The pages of the view with their results, in order.
+    pub(crate) fn compared_pages(&self) -> impl Stream<Item = Attempt<(Users, Results)>> + Unpin {
+        let Session { db, view, of } = self;
+        let pages = stream::try_unfold(Some(None::<String>), move |after| async move {
+            let Some(after) = after else {
+                return Attempt::Ok(None);
+            };
+            let (rows, last) = view.paced_rows(db, after.as_deref()).await?;
+            Ok(Some((rows, last.map(Some))))
+        });
+        let idle = Rc::new(RefCell::new(Vec::new()));
+        let compared = pages.map_ok(move |rows| {
+            let idle = idle.clone();
+            Box::pin(async move {
+                let users = view.converted(rows).await?;
+                let mut comparer = idle.borrow_mut().pop().unwrap_or_else(|| Importer::new(of, None));
+                let results = comparer.send(&users).await?;
+                idle.borrow_mut().push(comparer);
+                Ok((users, results))
+            })
+        });
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Box::pin(compared.try_buffered((cores + 1).min(STREAMS_MAX)))
+    }
+}

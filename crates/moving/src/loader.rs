@@ -1,0 +1,170 @@
+//! The source's side of a load, which takes the place of the copy.
+//!
+//! Each user is read after the triggers exist, so a later change is in the queue. That holds as
+//! long as no `run` empties the queue into another cluster. So the load has the lock of `run`, and
+//! puts its ID into the column `reading`. Every `run` overwrites that before it reads the queue.
+
+use std::collections::BTreeMap;
+
+use holdfast_client::v1;
+use holdfast_sinks::Error;
+use tokio_postgres::Client;
+
+use crate::session::{Lock, Session};
+use crate::state::State;
+use crate::view::{Rows, User, View};
+use crate::{Attempt, Move, catalog, once, queue, realm, refusal, timeline};
+
+/// Comes before the load's ID in the column `reading`.
+const LOAD: &str = "load ";
+
+/// Reads the view for a cluster that does not run yet.
+pub struct Loader<'m> {
+    of: &'m Move,
+    db: Client,
+    view: View,
+    target: String,
+    /// The name that the realm's mirror must have.
+    pub source: String,
+    /// About how many users there are.
+    pub estimate: u64,
+    /// What must be the same when the load continues.
+    pub facts: BTreeMap<String, String>,
+}
+
+impl Move {
+    /// Connects, and tests the set-up as `run` does. Changes nothing.
+    pub async fn loader(&self, realm: &v1::Realm, cluster: &str) -> Result<Loader<'_>, Error> {
+        once(Box::pin(async {
+            realm::require_grace(realm)?;
+            let db = self.connect().await?;
+            let source = State::read(&db).await?.source_name();
+            Lock::Run.take(&db).await?;
+            let unchecked = async {
+                let view = View::open(&db, &self.settings, &realm.config.clone().unwrap_or_default()).await?;
+                Ok(Session {
+                    of: self,
+                    db: &db,
+                    view,
+                })
+            };
+            let session = self.checked(&db, unchecked).await?;
+            session.require_ids().await?;
+            let view = session.view;
+            let mut facts = catalog::foundations(&db, &self.settings).await?;
+            facts.retain(|name, _| name == "the view");
+            facts.insert("the mapping".to_owned(), view.reading.clone());
+            Ok(Loader {
+                of: self,
+                estimate: view.estimate(&db).await?,
+                target: self.target_in(cluster),
+                db,
+                view,
+                source,
+                facts,
+            })
+        }))
+        .await
+    }
+}
+
+impl Loader<'_> {
+    /// The state, if the source is sure to have the newest data, and queues all its changes.
+    async fn state(&self) -> Attempt<State> {
+        let state = State::read(&self.db).await?;
+        if state.phase.has_fence() {
+            return Err(refusal(
+                format!(
+                    "the move's phase is {}, so the source may lack changes",
+                    state.phase.name()
+                ),
+                "return with `holdfast move back` first",
+            ));
+        }
+        if timeline::refuses_writes(&self.db).await? {
+            return Err(refusal(
+                "after a failover, the source refuses writes, because it may have missed a switch",
+                "if no cluster takes the writes, `holdfast move back --force --lost-cluster ID` gives them to the source",
+            ));
+        }
+        let mut gaps = catalog::unlisted(&self.db, &self.of.settings).await?;
+        gaps.extend(catalog::unwatched(&self.db, &self.of.settings).await?);
+        if !gaps.is_empty() {
+            return Err(refusal(
+                gaps.join("; "),
+                "a change during the load could be lost; mend that first",
+            ));
+        }
+        Ok(state)
+    }
+
+    /// Makes the new cluster the move's target. Leaving another one needs the realm in `confirm`.
+    pub async fn begin(&self, id: &str, confirm: &str) -> Result<(), Error> {
+        self.of.check_confirmation(confirm)?;
+        once(Box::pin(async {
+let state = self.state().await?;
+let is_unfinished = !state.is_copied && state.reading.is_some_and(|reading| reading.starts_with(LOAD));
+match state.target {
+Some(target) if target == self.target && is_unfinished => {}
+// A verification of either cluster would count for both.
+Some(target) if target == self.target => return Err(refusal(format!("{target} has been filled already"), "a new cluster needs a new cluster.id from `uuidgen`")),
+Some(target) if confirm.is_empty() => return Err(refusal(format!("this move goes to {target}"), "to give that cluster up, name the new realm with --confirm")),
+_ => {}
+}
+let sql = "UPDATE holdfast_move.state SET target = $1, reading = $2, readings = readings + 1, copied = 0,
+                       copied_through = NULL, copied_per_second = NULL, is_copied = false, verified_with = NULL";
+self.db.execute(sql, &[&self.target, &format!("{LOAD}{id}")]).await?;
+Ok(())
+})).await
+    }
+
+    /// Fails unless the queue has all changes since this load began.
+    pub async fn require_own(&self, id: &str) -> Result<(), Error> {
+        once(Box::pin(async {
+            let state = self.state().await?;
+            if state.target.as_ref() == Some(&self.target) && state.reading == Some(format!("{LOAD}{id}")) {
+                return Ok(());
+            }
+            Err(refusal(
+                "another `run` or `load` has taken this move over, so the queue may lack changes",
+                "empty the data directory, and load again",
+            ))
+        }))
+        .await
+    }
+
+    /// The next rows, and the ID behind which more follow.
+    pub async fn page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
+        once(Box::pin(self.view.paced_rows(&self.db, after))).await
+    }
+
+    /// The item of each user, and whether the row has a problem that the item does not show.
+    pub fn items(&self, rows: Rows) -> impl Iterator<Item = (v1::ImportItem, bool)> {
+        self.view
+            .converter
+            .users(rows)
+            .into_iter()
+            .map(|(id, user)| match user {
+                User::Present(user) => (user.item, !user.losses.is_empty()),
+                other => (other.item(&id), matches!(other, User::Unreadable(_))),
+            })
+    }
+
+    /// Leaves these users to `run`, which stores their problems.
+    pub async fn queue(&self, ids: &[String]) -> Result<(), Error> {
+        once(Box::pin(queue::add(&self.db, ids, false))).await
+    }
+
+    /// Tells `run` that it need not copy.
+    pub async fn end(&self, id: &str, users: u64) -> Result<(), Error> {
+        self.require_own(id).await?;
+        once(Box::pin(async {
+            // Those of an earlier cluster.
+            queue::add_problems(&self.db, false).await?;
+            let sql = "UPDATE holdfast_move.state SET copied = $1, is_copied = true";
+            self.db.execute(sql, &[&users.cast_signed()]).await?;
+            Ok(())
+        }))
+        .await
+    }
+}
