@@ -10,6 +10,7 @@ mod other_schemas;
 mod secured;
 mod silent_losses;
 pub(crate) mod site;
+mod unqueued;
 mod writers;
 
 use std::process::Command;

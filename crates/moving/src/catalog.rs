@@ -1,10 +1,13 @@
 //! What PostgreSQL's catalog says about the view, its tables and their triggers.
 
+mod unqueued;
+
 use std::collections::BTreeMap;
 
 use holdfast_sinks::Error;
 use tokio_postgres::{Client, Row};
 
+pub(crate) use self::unqueued::{foundations, unlisted, unreported};
 use crate::Attempt;
 use crate::settings::Settings;
 
@@ -71,14 +74,6 @@ fn texts(rows: &[Row]) -> Vec<String> {
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-/// One sentence for each table that the view reads, but the settings lack.
-pub(crate) async fn unlisted(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
-    let query =
-        "SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
-                 FROM read WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)";
-    Ok(texts(&ask(db, settings, true, query).await?))
-}
-
 /// One sentence for each table whose triggers are missing or disabled.
 pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
@@ -121,16 +116,6 @@ pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Attempt<S
         ORDER BY age(backend_xid) DESC NULLS LAST, xact_start LIMIT 1";
     let oldest = texts(&ask(db, settings, false, query).await?).pop();
     Ok(oldest.unwrap_or_else(|| "it has ended since".to_owned()))
-}
-
-/// One sentence for each view that changes with the time.
-pub(crate) async fn clocked(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
-    let query = r"
-        SELECT format('%s reads the clock, but no trigger reports what changes with it; for the end of a ban, use '
-                      'restriction_ends.CODE', oid::regclass)
-        FROM read WHERE relkind = 'v' AND pg_get_viewdef(oid) ~*
-            '\m((now|(clock|statement|transaction)_timestamp)\(\)|current_(date|timestamp)\M|localtimestamp\M)'";
-    Ok(texts(&ask(db, settings, false, query).await?))
 }
 
 /// One sentence for each table whose trigger was made for another column.
@@ -242,24 +227,6 @@ pub(crate) async fn foreign_keys(db: &Client, settings: &Settings) -> Attempt<Ve
                  FROM pg_constraint
                  WHERE conparentid = 0 AND confrelid IN (TABLE watched) AND conrelid NOT IN (TABLE watched)";
     Ok(texts(&ask(db, settings, false, query).await?))
-}
-
-/// All that can change users without an entry in the queue, by its name in messages. An `xmin`
-/// also shows a change that was taken back. A table's file shows that it was rewritten.
-pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
-    let query = "
-        SELECT name, string_agg(fact, ' ' ORDER BY fact) FROM (
-            SELECT 'the view', pg_get_viewdef(oid) FROM read WHERE relkind = 'v'
-            UNION ALL SELECT 'the view', r.xmin::text FROM read JOIN pg_rewrite r ON ev_class = read.oid
-            UNION ALL SELECT 'the view', p.xmin::text FROM used
-                      JOIN pg_proc p ON class = 'pg_proc'::regclass AND oid = id
-            UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
-            UNION ALL SELECT 'a trigger', t.xmin::text FROM watched
-                      JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
-            UNION ALL SELECT 'the timeline (after a failover)', left(pg_walfile_name(pg_current_wal_lsn()), 8)
-        ) facts (name, fact) GROUP BY name";
-    let rows = ask(db, settings, false, query).await?;
-    Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
 /// Sentences about standbys that are disconnected, or whose progress this user may not see.

@@ -132,7 +132,7 @@ impl Move {
             })
             .collect();
         all.extend(catalog::foreign_keys(db, &self.settings).await?);
-        all.extend(catalog::clocked(db, &self.settings).await?);
+        all.extend(catalog::unreported(db, &self.settings).await?);
         all.extend(encoding::narrow(db).await?.map(|name| {
             format!(
                 "the database's encoding is {name}, so put_back gets `?` for the characters that it lacks"

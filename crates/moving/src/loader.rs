@@ -112,7 +112,8 @@ Some(target) if confirm.is_empty() => return Err(refusal(format!("this move goes
 _ => {}
 }
 let sql = "UPDATE holdfast_move.state SET target = $1, reading = $2, readings = readings + 1, copied = 0,
-                       copied_through = NULL, copied_per_second = NULL, is_copied = false, verified_with = NULL";
+                       copied_through = NULL, copied_per_second = NULL, is_copied = false, verified_with = NULL,
+                       verify_time = NULL, complete_time = NULL, note = NULL";
 self.db.execute(sql, &[&self.target, &format!("{LOAD}{id}")]).await?;
 Ok(())
 })).await

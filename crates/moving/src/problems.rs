@@ -1,5 +1,6 @@
 //! The users whose accounts are not equal to their rows. A problem ends once they are equal.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use holdfast_client::v1;
@@ -142,12 +143,34 @@ pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
     Ok(db.batch_execute(sql).await?)
 }
 
-pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<()> {
-    db.execute(
-        "UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1)",
-        &[&ids],
-    )
-    .await?;
+/// Returns those of the IDs that have no problem.
+pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> {
+    let sql = "WITH done AS (UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1) RETURNING user_id)
+               SELECT unnest($1::text[]) EXCEPT TABLE done";
+    Ok(db
+        .query(sql, &[&ids])
+        .await?
+        .iter()
+        .map(|row| row.get(0))
+        .collect())
+}
+
+/// Those of the IDs whose rows cannot become accounts.
+pub(crate) async fn unreadable(db: &Client, ids: &BTreeSet<String>) -> Attempt<BTreeSet<String>> {
+    let sql = "SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2";
+    Ok(db
+        .query(sql, &[&Vec::from_iter(ids), &UNREADABLE])
+        .await?
+        .iter()
+        .map(|row| row.get(0))
+        .collect())
+}
+
+/// Ends the acceptance of these users' unreadable rows. No comparison shows whether such a row has
+/// taken a change.
+pub(crate) async fn reopen(db: &Client, ids: &[String]) -> Attempt<()> {
+    let sql = "UPDATE holdfast_move.problems SET accepted = false WHERE user_id = ANY ($1) AND kind = $2";
+    db.execute(sql, &[&ids, &UNREADABLE]).await?;
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use crate::encoding::{Encoding, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, refusal, told, without_values};
+use crate::{Attempt, catalog, problems, refusal, told, without_values};
 
 /// Begins a transaction that passes the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -65,16 +65,28 @@ impl PutBack {
         session: &Session<'_>,
         changes: Vec<v1::AccountChange>,
     ) -> Attempt<Vec<Arguments>> {
-        let ids = changes.iter().map(|change| session.user_of(change));
-        let rows = session.view.users(session.db, &ids.collect()).await?;
+        let ids = changes.iter().map(|change| session.user_of(change)).collect();
+        let rows = session.view.users(session.db, &ids).await?;
+        let unreadable = problems::unreadable(session.db, &ids).await?;
         let mut all = Vec::new();
-        for change in changes {
+        for mut change in changes {
             let id = session.user_of(&change);
+            let is_repair = change.kind() == v1::ChangeKind::Snapshot;
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
             let account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
             let mut secrets = change.secrets.unwrap_or_default();
+            // The function would delete what the account never got. The user has a problem instead.
+            let is_barred = account
+                .restrictions
+                .iter()
+                .any(|one| one.code == "source_unreadable");
+            if !is_repair
+                && (is_barred || unreadable.contains(&id) || has_more_credentials(&rows[&id], &secrets))
+            {
+                change.fields.retain(|field| field != "credentials");
+            }
             let original_hash = match &rows[&id] {
                 User::Present(row) => keep_original_hash(&mut secrets, row),
                 _ => None,
@@ -101,14 +113,24 @@ impl PutBack {
     }
 }
 
+fn password(secrets: &v1::AccountSecrets) -> Option<&String> {
+    secrets.credentials.iter().find_map(|one| match &one.value {
+        Some(Value::PasswordHash(password)) => Some(&password.hash),
+        _ => None,
+    })
+}
+
+/// Whether the row has a credential that could not be converted, and no new password replaces it.
+fn has_more_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool {
+    let User::Present(row) = row else { return false };
+    let is_reset = row.item.secrets.as_ref().and_then(password).is_none() && password(secrets).is_some();
+    row.lost_credentials > usize::from(is_reset)
+}
+
 /// Gives a password that has not changed the text that its row has, and returns that. The old
 /// service may not understand the form in which the account has it.
 fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Option<Secret<String>> {
-    let mut of_row = row.item.secrets.iter().flat_map(|secrets| &secrets.credentials);
-    let converted = of_row.find_map(|one| match &one.value {
-        Some(Value::PasswordHash(password)) => Some(&password.hash),
-        _ => None,
-    })?;
+    let converted = password(row.item.secrets.as_ref()?)?;
     let stored = secrets
         .credentials
         .iter_mut()

@@ -4,6 +4,7 @@
 
 mod backward;
 mod forward;
+mod witness;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -261,7 +262,7 @@ impl Move {
             ));
         }
         realm::require_grace(&realm)?;
-        self.session(db).await?;
+        self.session(db).await?.require_ids().await?;
         let forget = "UPDATE holdfast_move.state
                       SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
         db.batch_execute(forget).await?;

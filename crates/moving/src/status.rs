@@ -124,7 +124,12 @@ impl Session<'_> {
         Ok(all)
     }
 
-    /// What prevents a switch, or after it a return, apart from the problems of single users.
+    /// Why the last verification does not hold, if it does not.
+    pub(crate) async fn voided(&self, state: &State) -> Attempt<Option<String>> {
+        Ok(voided(state.verified_with.as_deref(), &self.foundations().await?))
+    }
+
+    /// What prevents the next step, apart from the problems of single users.
     pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> Attempt<Vec<String>> {
         let mut all = catalog::unlisted(self.db, &self.of.settings).await?;
         all.extend(catalog::unwatched(self.db, &self.of.settings).await?);
@@ -139,11 +144,19 @@ impl Session<'_> {
             (Phase::Switched, false) => {
                 "neither side takes writes; run `holdfast move switch` or `holdfast move back`"
             }
-            (Phase::Opening | Phase::Switched | Phase::Closing, _) => return Ok(all),
+            (Phase::Opening | Phase::Closing, _) => return Ok(all),
+            (Phase::Switched, true) => {
+                all.extend(
+                    self.voided(state)
+                        .await?
+                        .map(|why| format!("`finish` will refuse, because {why}")),
+                );
+                return Ok(all);
+            }
             _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
             _ => {
                 all.extend(catalog::unseen_standbys(self.db).await?);
-                all.extend(voided(state.verified_with.as_deref(), &self.foundations().await?));
+                all.extend(self.voided(state).await?);
                 return Ok(all);
             }
         };

@@ -149,14 +149,24 @@ impl Move {
         if State::read(db).await?.cursor.is_none() {
             return Err(refusal(POSITION_LOST, "nothing was changed"));
         }
-        open.require_none()
+        open.require_none()?;
+        // A write that has passed the triggers, such as a ban, would be lost with the old tables.
+        match observer.voided(state).await? {
+            Some(why) => Err(refusal(
+                why,
+                "that needs `holdfast move run`; the move is not over",
+            )),
+            None => Ok(()),
+        }
     }
 
     pub(crate) async fn begin_step(&self, accept: &[String]) -> Attempt<(Client, State)> {
         let db = self.connect().await?;
         Lock::Step.take(&db).await?;
         let state = State::read(&db).await?;
-        problems::accept(&db, accept).await?;
+        for id in problems::accept(&db, accept).await? {
+            (self.notify)(&format!("warning: --accept names {id:?}, who has no problem"));
+        }
         Ok((db, state))
     }
 

@@ -61,7 +61,7 @@ impl Move {
             let open = session.lasting_problems().await?;
             let after = self.session(&db).await?.foundations().await?;
             let sql =
-                "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now() WHERE epoch = $1";
+                "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now(), note = NULL WHERE epoch = $1";
             if let Some(why) = status::voided(Some(&before), &after) {
                 return Err(refusal(why, "change nothing else until it ends"));
             }

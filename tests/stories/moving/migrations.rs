@@ -110,5 +110,9 @@ async fn what_a_migration_breaks_is_mended_or_named() {
     drop(run);
     site.expect("finish", 4, "the fence of consents is gone").await;
     site.set_up().await;
+    site.expect("finish", 4, "changed since the verification").await;
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    drop(run);
     site.expect("finish", 0, "over").await;
 }

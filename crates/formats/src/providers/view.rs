@@ -27,6 +27,8 @@ pub struct Converted {
     pub item: v1::ImportItem,
     /// What the item lacks of the row, by column. No description repeats a value.
     pub losses: Vec<FieldViolation>,
+    /// How many of those are credentials.
+    pub lost_credentials: usize,
     /// What else was done with values, by column. No description repeats a value.
     pub remarks: Vec<FieldViolation>,
     /// The password's hash as the row has it. The item may have it in another form.
@@ -113,7 +115,7 @@ impl View {
             return Err(format!("{}: is not a valid identifier", invalid.kind));
         }
         let item = rest.item(account, Take::All, true).map_err(without_values)?;
-        let mut remarks = Vec::new();
+        let (mut remarks, lost_credentials) = (Vec::new(), rest.lost.len());
         for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED) {
             let list = if remark.is_loss {
                 &mut rest.lost
@@ -126,6 +128,7 @@ impl View {
         Ok(Converted {
             item,
             losses: rest.lost,
+            lost_credentials,
             remarks,
             original_hash: hash.map(|hash| Secret(hash.to_owned())),
             claims: rest.claims,

@@ -145,6 +145,7 @@ impl Session<'_> {
         put_back.call(db, &calls).await?;
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
+        problems::reopen(db, &ids).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {
             acknowledger.committed(cursor);

@@ -40,6 +40,7 @@ struct Forward<'s> {
 impl Session<'_> {
     pub(super) async fn forward(&self, generation: u64, deletions: &mut Deletions) -> Attempt<()> {
         self.announce_reading().await?;
+        self.check_witness(&State::read(self.db).await?).await?;
         let mut forward = Forward {
             session: self,
             writer: Importer::new(self.of, Some(generation)),
@@ -164,7 +165,7 @@ impl Forward<'_> {
                 false => Ok(None),
             }
         };
-        let ((), next) = futures::try_join!(Box::pin(self.store(&users)), reading)?;
+        let ((), next) = futures::try_join!(Box::pin(self.store(state, &users)), reading)?;
         entries.delete(db).await?;
         if copied > 0 || is_copied {
             self.copied += copied;
@@ -181,7 +182,10 @@ impl Forward<'_> {
     }
 
     /// Makes the accounts equal to these users, or stores why that is not possible.
-    async fn store(&mut self, users: &Users) -> Attempt<()> {
+    async fn store(&mut self, state: &State, users: &Users) -> Attempt<()> {
+        if !users.is_empty() {
+            self.session.check_witness(state).await?;
+        }
         self.limit_deletions(users).await?;
         let mut results = self.writer.send(users).await?;
         // The holder of an identifier may have given it up later in this round.
@@ -194,6 +198,7 @@ impl Forward<'_> {
             .iter()
             .filter_map(|problem| users.get_key_value(&problem.user_id));
         results.extend(self.writer.send(again).await?);
+        self.session.note_witness(state, &results).await?;
         let mut found = problems::of(users, &results);
         let mut barred = Users::new();
         for problem in &mut found {
@@ -249,6 +254,7 @@ impl Forward<'_> {
             .query_one("SELECT pg_current_wal_flush_lsn()::text", &[])
             .await?
             .get(0);
+        self.session.check_witness(&state).await?;
         let mut has_retried = false;
         loop {
             let now = State::read(db).await?;

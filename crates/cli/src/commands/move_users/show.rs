@@ -113,9 +113,12 @@ fn problems(first: &[Problem], count: u64) -> String {
             "differs" => "find the cause, such as the view or put_back, then verify --repair or accept it",
             _ => "mend the row, the view or the mapping",
         };
-        [&one.user_id, &one.kind, &one.detail, advice]
-            .map(printable)
-            .into()
+        // Quotation marks show an empty ID, and spaces around one.
+        let id = match holdfast_types::AccountId::new(one.user_id.as_str()) {
+            Ok(_) => one.user_id.clone(),
+            Err(_) => format!("{:?}", one.user_id),
+        };
+        [&id, &one.kind, &one.detail, advice].map(printable).into()
     });
     let table = output::table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());
     match count > first.len() as u64 {

@@ -1,0 +1,114 @@
+//! What can change the view's result without an entry in the queue.
+
+use std::collections::BTreeMap;
+
+use tokio_postgres::Client;
+
+use super::{ask, texts};
+use crate::Attempt;
+use crate::settings::Settings;
+
+/// `reached`: all that the view uses, also through functions. `relations` and `functions` are parts
+/// of that. The catalog does not know what a function's text uses, so the names in it count.
+const REACHED: &str = r#",
+    reached (class, id) AS (
+        TABLE used
+        UNION SELECT next.* FROM reached LEFT JOIN pg_proc p ON class = 'pg_proc'::regclass AND p.oid = id, LATERAL (
+            SELECT refclassid, refobjid FROM pg_depend
+            WHERE classid = class AND objid = id AND class IN ('pg_proc'::regclass, 'pg_operator'::regclass)
+            UNION ALL SELECT refclassid, refobjid FROM pg_rewrite r
+            JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
+            WHERE class = 'pg_class'::regclass AND ev_class = id
+            UNION ALL SELECT f.tableoid, f.oid FROM regexp_matches(p.prosrc, '(\w+)"?\s*\(', 'g') m
+            JOIN pg_proc f ON f.proname IN (m[1]::name, lower(m[1])::name) AND f.pronamespace <> 'pg_catalog'::regnamespace
+            UNION ALL SELECT c.tableoid, c.oid
+            FROM regexp_matches(p.prosrc, '(?:\m(?:from|join|table)\M|,)[\s(]*(?:only\s+)?(?:"?(\w+)"?\.)?"?(\w+)', 'gi') m
+            JOIN pg_class c ON relname IN (m[2]::name, lower(m[2])::name) JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE nspname <> 'pg_catalog' AND coalesce(lower(nspname) = lower(m[1]),
+                pg_table_is_visible(c.oid) OR strpos(p.proconfig::text, nspname) > 0)
+        ) next
+    ), relations AS (
+        SELECT c.* FROM reached JOIN pg_class c ON class = c.tableoid AND oid = id
+    ), functions AS (
+        SELECT p.* FROM reached JOIN pg_proc p ON class = p.tableoid AND oid = id
+    )"#;
+
+/// One sentence for each table whose changes would be missed.
+pub(crate) async fn unlisted(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let query = "
+        SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
+        FROM relations WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)
+        UNION ALL SELECT format('a crash would empty %s unnoticed; use ALTER TABLE with SET LOGGED', oid::regclass)
+        FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' AND oid IN (TABLE watched)";
+    Ok(texts(
+        &ask(db, settings, true, &format!("{REACHED} {query}")).await?,
+    ))
+}
+
+/// One sentence for each view or function that may change by itself.
+pub(crate) async fn unreported(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let query = r"
+        SELECT format('%s reads the clock, but no trigger reports what changes with it; for the end of a ban, use '
+                      'restriction_ends.CODE', oid::regclass)
+        FROM relations WHERE relkind = 'v' AND pg_get_viewdef(oid) ~*
+            '\m((now|(clock|statement|transaction)_timestamp)\(\)|current_(date|timestamp)\M|localtimestamp\M)'
+        UNION ALL SELECT format('%s is not immutable; a change is lost if it reads the clock, or anything but the '
+                                'rows of its user in [tables]', oid::regprocedure)
+        FROM functions WHERE provolatile <> 'i'";
+    Ok(texts(
+        &ask(db, settings, false, &format!("{REACHED} {query}")).await?,
+    ))
+}
+
+/// All that a verification rests on, by its name in messages. An `xmin` also shows a change that
+/// was taken back. A table's file shows that it was rewritten.
+pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
+    // The names of columns matter only to functions and to a view that takes a whole row.
+    let query = ", types (id) AS (
+            SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
+            UNION SELECT unnest(ARRAY[typelem, typbasetype, atttypid]) FROM types JOIN pg_type ON oid = id
+                  LEFT JOIN pg_attribute ON attrelid = typrelid
+        )
+        SELECT name, string_agg(fact, ' ' ORDER BY fact) FROM (
+            SELECT 'the view', pg_get_viewdef(oid) FROM relations WHERE relkind = 'v'
+            UNION ALL SELECT 'the view', r.xmin::text FROM relations JOIN pg_rewrite r ON ev_class = relations.oid
+            UNION ALL SELECT 'the view', xmin::text FROM pg_proc WHERE oid IN (SELECT oid FROM functions)
+            UNION ALL SELECT 'an enum', concat(oid, ':', xmin) FROM pg_enum WHERE enumtypid IN (TABLE types)
+            UNION ALL SELECT 'a column', concat(attname, ':', a.xmin) FROM pg_type t JOIN pg_attribute a ON attrelid = typrelid
+                      WHERE t.oid IN (TABLE types) AND attnum > 0 AND (
+                          attrelid NOT IN (SELECT oid FROM relations) OR EXISTS (TABLE functions) OR EXISTS (
+                              SELECT FROM read JOIN pg_rewrite ON ev_class = read.oid WHERE ev_action::text ~ ':varattno 0 '))
+            UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
+            UNION ALL SELECT 'a trigger', t.xmin::text FROM watched
+                      JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
+            UNION ALL SELECT 'the timeline (after a failover)', left(pg_walfile_name(pg_current_wal_lsn()), 8)
+        ) facts (name, fact) GROUP BY name";
+    let rows = ask(db, settings, false, &format!("{REACHED} {query}")).await?;
+    let facts = rows.iter().map(|row| (row.get(0), row.get(1)));
+    Ok(facts.chain(constant_tables(db, settings).await?).collect())
+}
+
+/// What shows a change of each table without triggers. Its statistics lag by seconds, so they
+/// count only if it is large, or this user may not read it.
+async fn constant_tables(db: &Client, settings: &Settings) -> Attempt<Vec<(String, String)>> {
+    let query = ", constant (id) AS (
+            SELECT oid FROM relations UNION SELECT inhrelid FROM constant JOIN pg_inherits ON inhparent = id
+        )
+        SELECT id::regclass::text,
+               has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(id, 'SELECT')
+                   AND NOT row_security_active(id) AND pg_relation_size(id) < (64 << 20),
+               concat_ws(':', relfilenode, pg_stat_get_tuples_inserted(id), pg_stat_get_tuples_updated(id),
+                         pg_stat_get_tuples_deleted(id))
+        FROM constant JOIN pg_class ON oid = id WHERE relkind IN ('r', 'm') AND id NOT IN (TABLE watched)";
+    let mut all = Vec::new();
+    for row in ask(db, settings, false, &format!("{REACHED} {query}")).await? {
+        let table: &str = row.get(0);
+        let sum = format!("SELECT concat(count(*), ':', sum(xmin::text::bigint)) FROM ONLY {table}");
+        let fact = match row.get(1) {
+            true => db.query_one(&sum, &[]).await?.get(0),
+            false => row.get(2),
+        };
+        all.push((format!("the table {table}"), fact));
+    }
+    Ok(all)
+}

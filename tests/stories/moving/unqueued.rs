@@ -1,0 +1,109 @@
+//! Differences that no entry of the queue reports.
+
+use std::process::Command;
+
+use holdfast_tests::cluster::Cluster;
+
+use super::site::Site;
+use crate::clients::run;
+
+const THROUGH_FUNCTIONS: &str = "
+    DELETE FROM users WHERE id > 9; CREATE TYPE standing AS ENUM ('good', 'review');
+    ALTER TABLE users ADD standing standing; CREATE UNLOGGED TABLE barred_plans (plan text);
+    CREATE FUNCTION is_barred(text) RETURNS boolean STABLE LANGUAGE sql
+        AS 'SELECT $1 IN (SELECT plan FROM public.barred_plans)';
+    CREATE FUNCTION bars(u users) RETURNS text STABLE LANGUAGE plpgsql
+        AS $$ BEGIN RETURN CASE WHEN is_barred(u.plan) OR u.standing::text = 'bad' THEN 'banned' END; END $$;
+    DROP VIEW holdfast_accounts;
+    CREATE VIEW holdfast_accounts AS SELECT id AS account_id, bars(u) AS restrictions FROM users u";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_that_the_view_rests_on_voids_the_verification() {
+    let Some(mut site) = Site::start(
+        "all_that_the_view_rests_on_voids_the_verification",
+        Cluster::single(),
+    )
+    .await
+    else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql(THROUGH_FUNCTIONS);
+    site.expect("check", 7, "the view reads barred_plans").await;
+    let settings = std::fs::read_to_string(site.cluster.path().join("move.toml")).unwrap();
+    site.write("move.toml", &format!("{settings}barred_plans = ''"));
+    site.expect("check", 7, "a crash would empty barred_plans").await;
+    site.sql("ALTER TABLE barred_plans SET LOGGED");
+    site.expect("check", 0, "is_barred(text) is not immutable").await;
+    site.set_up().await;
+    let running = site.spawn("run");
+    for (migration, name) in [
+        ("ALTER TYPE standing RENAME VALUE 'review' TO 'bad'", "an enum"),
+        ("ALTER FUNCTION is_barred STRICT", "the view"),
+        (
+            "ALTER TABLE users RENAME name TO nickname; ALTER TABLE users RENAME nickname TO name",
+            "a column",
+        ),
+        (
+            "INSERT INTO barred_plans VALUES ('stolen')",
+            "the table barred_plans",
+        ),
+    ] {
+        site.expect("verify", 0, "").await;
+        site.sql(migration);
+        site.expect("switch", 4, &format!("{name} changed")).await;
+    }
+
+    // The node starts from a copy of its disk that lacks a ban.
+    let (data, copy) = (site.cluster.data_dir(1), site.cluster.path().join("copy"));
+    site.cluster.freeze(1);
+    run(Command::new("cp").arg("-a").args([&data, &copy])).unwrap();
+    site.cluster.thaw(1);
+    site.sql("UPDATE users SET plan = 'stolen' WHERE id = 3");
+    site.expect("verify", 0, "").await;
+    drop(running);
+    site.cluster.kill(1);
+    site.cluster.wipe(1);
+    std::fs::rename(copy, data).unwrap();
+    site.cluster.spawn(1);
+    site.cluster.leader().await;
+    let _running = site.spawn("run");
+    site.expect("switch", 4, "verif").await;
+    site.expect("verify --repair", 0, "").await;
+    site.holdfast("account get 3", 0, "banned").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_keeps_the_credentials_that_its_account_never_got() {
+    let Some(site) = Site::start(
+        "a_row_keeps_the_credentials_that_its_account_never_got",
+        Cluster::single(),
+    )
+    .await
+    else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 9");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql("UPDATE users SET email = 'bad' WHERE id = 6; UPDATE users SET password_hash = '$2y$05$cut' WHERE id = 7");
+    site.expect("verify", 7, "incomplete").await;
+    let hashes = || site.sql("SELECT password_hash FROM users ORDER BY id");
+    let before = hashes();
+    site.expect("switch --accept 6,7,8", 0, "\"8\", who has no problem")
+        .await;
+    site.write("app.txt", "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP");
+    for user in [6, 7] {
+        site.holdfast(
+            &format!("credential add {user} --kind totp --from app.txt"),
+            0,
+            "",
+        )
+        .await;
+    }
+    site.expect("back", 4, "open problems: 2").await;
+    assert_eq!(hashes(), before);
+}
