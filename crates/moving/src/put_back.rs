@@ -87,6 +87,13 @@ impl PutBack {
             {
                 change.fields.retain(|field| field != "credentials");
             }
+            // Such a row may have a ban that the account never got.
+            if !is_repair
+                && unreadable.contains(&id)
+                && account.restrictions.iter().all(|one| one.expire_time.is_some())
+            {
+                change.fields.retain(|field| field != "restrictions");
+            }
             let original_hash = match &rows[&id] {
                 User::Present(row) => keep_original_hash(&mut secrets, row),
                 _ => None,

@@ -154,12 +154,17 @@ impl Move {
 
     /// The changes after a cursor. An empty one begins with all accounts, and `None` now.
     pub(crate) async fn watch(&self, cursor: Option<&[u8]>) -> Attempt<Watch> {
+        self.watch_from(cursor.map(|cursor| match cursor {
+            [] => Start::Snapshot(v1::SnapshotStart {}),
+            _ => Start::Cursor(cursor.to_vec().into()),
+        }))
+        .await
+    }
+
+    pub(crate) async fn watch_from(&self, start: Option<Start>) -> Attempt<Watch> {
         let request = v1::WatchAccountsRequest {
             parent: self.realm.clone(),
-            start: cursor.map(|cursor| match cursor {
-                [] => Start::Snapshot(v1::SnapshotStart {}),
-                _ => Start::Cursor(cursor.to_vec().into()),
-            }),
+            start,
             include_accounts: true,
             include_secrets: true,
             consumer: CONSUMER.to_owned(),

@@ -24,7 +24,7 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
     feed_cursor bytea,
     complete_time timestamptz         -- all earlier changes of Holdfast were put back
 );
--- The last account that `run` has changed. A move that began with release 0.4.0 lacks the column.
+-- The last change that both sides have had. A move that began with release 0.4.0 lacks the column.
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'holdfast_move.state'::regclass AND attname = 'witness') THEN
         ALTER TABLE holdfast_move.state ADD witness text NOT NULL DEFAULT '';

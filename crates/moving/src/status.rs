@@ -171,7 +171,11 @@ pub(crate) fn voided(verified_with: Option<&str>, now: &BTreeMap<String, String>
     let Some(then) = then else {
         return Some("the accounts are not verified; run `holdfast move verify`".to_owned());
     };
-    let changed = now.keys().filter(|name| then.get(*name) != now.get(*name));
+    let gone = then.keys().filter(|name| !now.contains_key(*name));
+    let changed = now
+        .keys()
+        .filter(|name| then.get(*name) != now.get(*name))
+        .chain(gone);
     let changed = changed.cloned().collect::<Vec<_>>().join(" and ");
     (then != *now)
         .then(|| format!("{changed} changed since the verification began; run `holdfast move verify` again"))

@@ -137,6 +137,8 @@ impl Move {
         // This connection sees only what the other has committed.
         let other = self.connect().await?;
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
+        // The observer may be done before the worker has looked.
+        worker.check_witness(state).await?;
         let open = tokio::select! {
             biased;
             ended = Box::pin(worker.backward(state)) => {
@@ -151,7 +153,7 @@ impl Move {
         }
         open.require_none()?;
         // A write that has passed the triggers, such as a ban, would be lost with the old tables.
-        match observer.voided(state).await? {
+        match observer.voided(&State::read(db).await?).await? {
             Some(why) => Err(refusal(
                 why,
                 "that needs `holdfast move run`; the move is not over",

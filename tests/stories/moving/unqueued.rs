@@ -19,7 +19,7 @@ const THROUGH_FUNCTIONS: &str = "
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_that_the_view_rests_on_voids_the_verification() {
-    let Some(mut site) = Site::start(
+    let Some(site) = Site::start(
         "all_that_the_view_rests_on_voids_the_verification",
         Cluster::single(),
     )
@@ -33,16 +33,21 @@ async fn all_that_the_view_rests_on_voids_the_verification() {
     let settings = std::fs::read_to_string(site.cluster.path().join("move.toml")).unwrap();
     site.write("move.toml", &format!("{settings}barred_plans = ''"));
     site.expect("check", 7, "a crash would empty barred_plans").await;
+    site.sql("ALTER DATABASE postgres SET timezone = 'Asia/Tokyo'");
+    site.expect("check", 7, "other sessions use Asia/Tokyo").await;
     site.sql("ALTER TABLE barred_plans SET LOGGED");
     site.expect("check", 0, "is_barred(text) is not immutable").await;
     site.set_up().await;
-    let running = site.spawn("run");
+    let _run = site.spawn("run");
     for (migration, name) in [
-        ("ALTER TYPE standing RENAME VALUE 'review' TO 'bad'", "an enum"),
+        (
+            "ALTER TYPE standing RENAME VALUE 'review' TO 'bad'",
+            "the enum standing",
+        ),
         ("ALTER FUNCTION is_barred STRICT", "the view"),
         (
             "ALTER TABLE users RENAME name TO nickname; ALTER TABLE users RENAME nickname TO name",
-            "a column",
+            "a column of users",
         ),
         (
             "INSERT INTO barred_plans VALUES ('stolen')",
@@ -53,24 +58,87 @@ async fn all_that_the_view_rests_on_voids_the_verification() {
         site.sql(migration);
         site.expect("switch", 4, &format!("{name} changed")).await;
     }
+}
 
-    // The node starts from a copy of its disk that lacks a ban.
-    let (data, copy) = (site.cluster.data_dir(1), site.cluster.path().join("copy"));
+fn copy_disk(site: &Site) {
     site.cluster.freeze(1);
-    run(Command::new("cp").arg("-a").args([&data, &copy])).unwrap();
+    run(Command::new("cp")
+        .arg("-a")
+        .args([site.cluster.data_dir(1), site.cluster.path().join("copy")]))
+    .unwrap();
     site.cluster.thaw(1);
-    site.sql("UPDATE users SET plan = 'stolen' WHERE id = 3");
+}
+
+async fn start_from_copy(cluster: &mut Cluster) {
+    cluster.kill(1);
+    cluster.wipe(1);
+    std::fs::rename(cluster.path().join("copy"), cluster.data_dir(1)).unwrap();
+    cluster.spawn(1);
+    cluster.leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_starts_from_a_copy_of_its_disk_is_noticed() {
+    let Some(mut site) = Site::start(
+        "a_node_that_starts_from_a_copy_of_its_disk_is_noticed",
+        Cluster::single(),
+    )
+    .await
+    else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 9");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let mut running = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    copy_disk(&site);
+    site.sql("UPDATE users SET banned = true WHERE id = 3");
     site.expect("verify", 0, "").await;
     drop(running);
-    site.cluster.kill(1);
-    site.cluster.wipe(1);
-    std::fs::rename(copy, data).unwrap();
-    site.cluster.spawn(1);
-    site.cluster.leader().await;
-    let _running = site.spawn("run");
+    start_from_copy(&mut site.cluster).await;
+    running = site.spawn("run");
     site.expect("switch", 4, "verif").await;
     site.expect("verify --repair", 0, "").await;
     site.holdfast("account get 3", 0, "banned").await;
+    site.expect("switch", 0, "").await;
+
+    // The copy lacks a change, or only entries without one. Its log then passes the cursor again.
+    for (user, lost) in [
+        (4, "account update 4 --display-name Lost"),
+        (5, "purpose set lost"),
+    ] {
+        copy_disk(&site);
+        for n in 0..15 {
+            site.holdfast(&format!("{lost}{n}"), 0, "").await;
+        }
+        let now = site.sql("SELECT now()");
+        site.holdfast(&format!("purpose set later{user}"), 0, "").await;
+        site.until(&format!(
+            "SELECT complete_time > '{now}' FROM holdfast_move.state"
+        ))
+        .await;
+        let reached = site.cluster.shard(1).await.unwrap().applied_index;
+        drop(running);
+        start_from_copy(&mut site.cluster).await;
+        site.holdfast(&format!("account restrict {user} banned"), 0, "")
+            .await;
+        while site.cluster.shard(1).await.unwrap().applied_index < reached + 20 {
+            assert!(site.holdfast_takes_writes().await);
+        }
+        running = site.spawn("run");
+        site.until("SELECT feed_cursor IS NULL AND verified_with IS NULL FROM holdfast_move.state")
+            .await;
+        site.expect("back", 4, "lost its place").await;
+        site.expect("verify --repair", 0, "").await;
+        assert_eq!(
+            site.sql(&format!("SELECT banned FROM users WHERE id = {user}")),
+            "t"
+        );
+    }
+    drop(running);
+    site.expect("finish", 0, "over").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,7 +157,7 @@ async fn a_row_keeps_the_credentials_that_its_account_never_got() {
     site.set_up().await;
     let _run = site.spawn("run");
     site.expect("verify", 0, "").await;
-    site.sql("UPDATE users SET email = 'bad' WHERE id = 6; UPDATE users SET password_hash = '$2y$05$cut' WHERE id = 7");
+    site.sql("UPDATE users SET email = 'bad', banned = true WHERE id = 6; UPDATE users SET password_hash = '$2y$05$cut' WHERE id = 7");
     site.expect("verify", 7, "incomplete").await;
     let hashes = || site.sql("SELECT password_hash FROM users ORDER BY id");
     let before = hashes();
@@ -104,6 +172,9 @@ async fn a_row_keeps_the_credentials_that_its_account_never_got() {
         )
         .await;
     }
+    site.holdfast("account unrestrict 6 source_unreadable", 0, "")
+        .await;
     site.expect("back", 4, "open problems: 2").await;
     assert_eq!(hashes(), before);
+    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 6"), "t");
 }

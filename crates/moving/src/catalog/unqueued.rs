@@ -20,7 +20,13 @@ const REACHED: &str = r#",
             JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
             WHERE class = 'pg_class'::regclass AND ev_class = id
             UNION ALL SELECT f.tableoid, f.oid FROM regexp_matches(p.prosrc, '(\w+)"?\s*\(', 'g') m
-            JOIN pg_proc f ON f.proname IN (m[1]::name, lower(m[1])::name) AND f.pronamespace <> 'pg_catalog'::regnamespace
+            JOIN pg_proc f ON f.proname IN (m[1]::name, lower(m[1])::name) JOIN pg_namespace n ON n.oid = f.pronamespace
+            WHERE nspname <> 'pg_catalog' AND (nspname = ANY (current_schemas(false))
+                OR strpos(lower(concat(p.prosrc, p.proconfig)), lower(nspname)) > 0)
+            UNION ALL SELECT o.tableoid, o.oid FROM pg_operator o
+            WHERE oprnamespace <> 'pg_catalog'::regnamespace AND strpos(p.prosrc, oprname) > 0
+            UNION ALL SELECT t.tableoid, t.oid FROM regexp_matches(p.prosrc, '\w+', 'g') m
+            JOIN pg_type t ON typname IN (m[1]::name, lower(m[1])::name) AND typtype IN ('e', 'd')
             UNION ALL SELECT c.tableoid, c.oid
             FROM regexp_matches(p.prosrc, '(?:\m(?:from|join|table)\M|,)[\s(]*(?:only\s+)?(?:"?(\w+)"?\.)?"?(\w+)', 'gi') m
             JOIN pg_class c ON relname IN (m[2]::name, lower(m[2])::name) JOIN pg_namespace n ON n.oid = relnamespace
@@ -54,7 +60,13 @@ pub(crate) async fn unreported(db: &Client, settings: &Settings) -> Attempt<Vec<
             '\m((now|(clock|statement|transaction)_timestamp)\(\)|current_(date|timestamp)\M|localtimestamp\M)'
         UNION ALL SELECT format('%s is not immutable; a change is lost if it reads the clock, or anything but the '
                                 'rows of its user in [tables]', oid::regprocedure)
-        FROM functions WHERE provolatile <> 'i'";
+        FROM functions WHERE provolatile <> 'i'
+        UNION ALL SELECT format('%s reads a setting or the user of the session, and no trigger reports what changes '
+                                'with that', oid::regclass)
+        FROM relations WHERE relkind = 'v' AND pg_get_viewdef(oid) ~* '\m(current_(setting|user|role)|session_user)\M'
+        UNION ALL SELECT format('the move reads times in UTC, but other sessions use %s; give each conversion of a time, '
+                                'and each column without a zone, an AT TIME ZONE in the view', reset_val)
+        FROM pg_settings WHERE name = 'TimeZone' AND reset_val !~ '^(Etc/)?(UTC|GMT)$'";
     Ok(texts(
         &ask(db, settings, false, &format!("{REACHED} {query}")).await?,
     ))
@@ -73,10 +85,13 @@ pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTr
             SELECT 'the view', pg_get_viewdef(oid) FROM relations WHERE relkind = 'v'
             UNION ALL SELECT 'the view', r.xmin::text FROM relations JOIN pg_rewrite r ON ev_class = relations.oid
             UNION ALL SELECT 'the view', xmin::text FROM pg_proc WHERE oid IN (SELECT oid FROM functions)
-            UNION ALL SELECT 'an enum', concat(oid, ':', xmin) FROM pg_enum WHERE enumtypid IN (TABLE types)
-            UNION ALL SELECT 'a column', concat(attname, ':', a.xmin) FROM pg_type t JOIN pg_attribute a ON attrelid = typrelid
+            UNION ALL SELECT 'the enum ' || enumtypid::regtype, concat(oid, ':', xmin) FROM pg_enum WHERE enumtypid IN (TABLE types)
+            UNION ALL SELECT 'a column of ' || attrelid::regclass, concat(attname, ':', a.xmin)
+                      FROM pg_type t JOIN pg_attribute a ON attrelid = typrelid
                       WHERE t.oid IN (TABLE types) AND attnum > 0 AND (
-                          attrelid NOT IN (SELECT oid FROM relations) OR EXISTS (TABLE functions) OR EXISTS (
+                          attrelid NOT IN (SELECT oid FROM relations) OR EXISTS (
+                              SELECT FROM functions WHERE concat(prosrc, pg_get_function_sqlbody(oid)) ~* 'json|hstore|[*]'
+                              OR strpos(lower(prosrc), lower(attname)) > 0) OR EXISTS (
                               SELECT FROM read JOIN pg_rewrite ON ev_class = read.oid WHERE ev_action::text ~ ':varattno 0 '))
             UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
             UNION ALL SELECT 'a trigger', t.xmin::text FROM watched

@@ -4,6 +4,7 @@
 //! users are then compared. That finds what the source cannot hold, and a return would remove.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
 use holdfast_client::v1;
@@ -13,6 +14,7 @@ use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
 use holdfast_wire::convert::changes;
 
 use super::Inspection;
+use super::witness::Witness;
 use crate::importer::Importer;
 use crate::problems::{self, Open};
 use crate::put_back::{self, PutBack};
@@ -23,6 +25,9 @@ use crate::{Attempt, POLL, told};
 
 /// How many messages of the feed share a transaction. Each has about 256 KiB at most.
 const MESSAGES_MAX: usize = 4;
+
+/// An idle feed has a message every five seconds. After this long, it may have connected again.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
 
 /// Whether all accounts and all changes before `goal` are before `cursor`.
 pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
@@ -64,6 +69,10 @@ impl Session<'_> {
                 self.db.execute(sql, &[&state.epoch]).await?;
                 Err(Trouble::Passing(format!("{cause}; see `holdfast move status`")))
             }
+            Err(Trouble::Lasting(Error {
+                kind: ErrorKind::Cluster(cause),
+                ..
+            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.has_gone_back().await,
             ended => ended,
         }
     }
@@ -84,7 +93,8 @@ impl Session<'_> {
             None => stream::pending().boxed_local(),
         };
         let mut feed = feed.ready_chunks(MESSAGES_MAX);
-        let mut inspection = Inspection::new();
+        self.check_witness(first).await?;
+        let (mut inspection, mut heard) = (Inspection::new(), Instant::now());
         loop {
             let state = State::read(db).await?;
             if state.epoch != first.epoch || state.is_overdue {
@@ -109,6 +119,10 @@ impl Session<'_> {
                 return self.hand_back(state).await;
             }
             if let Ok(Some(messages)) = tokio::time::timeout(POLL, feed.next()).await {
+                if heard.elapsed() > SILENCE_MAX {
+                    self.check_witness(&state).await?;
+                }
+                heard = Instant::now();
                 let mut all = v1::WatchAccountsResponse::default();
                 for message in messages {
                     let message = message?;
@@ -135,6 +149,16 @@ impl Session<'_> {
             .iter()
             .map(|change| self.user_of(change))
             .collect();
+        let last = message
+            .changes
+            .iter()
+            .rfind(|change| {
+                !matches!(
+                    change.kind(),
+                    v1::ChangeKind::Snapshot | v1::ChangeKind::ItemsChanged
+                )
+            })
+            .map(Witness::of_change);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -146,6 +170,7 @@ impl Session<'_> {
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
         problems::reopen(db, &ids).await?;
+        self.note_witness(state, last).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {
             acknowledger.committed(cursor);

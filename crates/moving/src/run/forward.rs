@@ -12,6 +12,7 @@ use holdfast_formats::json::{account_id, kind_name, time_text};
 use tokio::time::Instant;
 
 use super::Inspection;
+use super::witness::Witness;
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, Open, Problem};
 use crate::queue;
@@ -198,7 +199,13 @@ impl Forward<'_> {
             .iter()
             .filter_map(|problem| users.get_key_value(&problem.user_id));
         results.extend(self.writer.send(again).await?);
-        self.session.note_witness(state, &results).await?;
+        let last = results
+            .values()
+            .filter(|result| result.code == 0)
+            .max_by_key(|result| result.index);
+        self.session
+            .note_witness(state, last.map(Witness::of_result))
+            .await?;
         let mut found = problems::of(users, &results);
         let mut barred = Users::new();
         for problem in &mut found {

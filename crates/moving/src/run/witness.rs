@@ -1,60 +1,168 @@
 //! Notices a cluster that has gone back in time, as after a start from a disk's snapshot.
 //!
-//! Such a cluster lacks changes that have left the queue. The source notes the last of them, as an
-//! account's name and revision. Only the move changes accounts, so that revision does not return.
+//! The source notes the last change that both sides have had, the *witness*, which such a cluster
+//! may lack. After the switch, its new changes may also lie before the source's cursor.
 
 use holdfast_client::v1;
-use holdfast_sinks::Trouble;
+use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_formats::json::{self, time_text};
+use holdfast_sinks::{Error, ErrorKind, Trouble};
+use prost_types::Timestamp;
 
+use super::has_reached;
 use crate::Attempt;
-use crate::importer::Results;
 use crate::session::Session;
 use crate::state::State;
 
+/// A change of an account.
+#[derive(PartialEq)]
+pub(super) struct Witness {
+    name: String,
+    revision: u64,
+    /// Empty before the switch. Only the move changes accounts then, so no revision comes twice.
+    time: String,
+}
+
+impl Witness {
+    pub(super) fn of_result(result: &v1::ImportItemResult) -> Self {
+        Witness {
+            name: result.name.clone(),
+            revision: result.revision,
+            time: String::new(),
+        }
+    }
+
+    pub(super) fn of_change(change: &v1::AccountChange) -> Self {
+        Witness {
+            name: change.name.clone(),
+            revision: change.revision,
+            time: change.change_time.map(time_text).unwrap_or_default(),
+        }
+    }
+
+    /// The stored one, unless it is of an earlier cluster.
+    fn stored(state: &State) -> Option<Self> {
+        let mut words = state
+            .witness
+            .as_ref()?
+            .strip_suffix(state.target.as_ref()?)?
+            .split(' ');
+        Some(Witness {
+            name: words.next()?.to_owned(),
+            revision: words.next()?.parse().ok()?,
+            time: words.next()?.to_owned(),
+        })
+    }
+}
+
 impl Session<'_> {
-    /// Notes the last change among these results.
-    pub(super) async fn note_witness(&self, state: &State, results: &Results) -> Attempt<()> {
-        let last = results
-            .values()
-            .filter(|result| result.code == 0)
-            .max_by_key(|result| result.index);
-        if let Some(last) = last.filter(|_| state.witness.is_some()) {
+    pub(super) async fn note_witness(&self, state: &State, last: Option<Witness>) -> Attempt<()> {
+        if let Some(Witness { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
-                .execute(sql, &[&format!("{} {} ", last.name, last.revision)])
+                .execute(sql, &[&format!("{name} {revision} {time} ")])
                 .await?;
         }
         Ok(())
     }
 
-    /// Voids the verification if the cluster lacks that change.
-    pub(super) async fn check_witness(&self, state: &State) -> Attempt<()> {
-        let Some((name, revision)) = witness(state) else {
-            return Ok(());
+    /// Fails for now if the cluster has gone back.
+    pub(crate) async fn check_witness(&self, state: &State) -> Attempt<()> {
+        let is_there = match Witness::stored(state) {
+            Some(witness) => Box::pin(self.has(&witness)).await?,
+            None => true,
         };
+        match is_there && !Box::pin(self.would_skip(state)).await? {
+            true => Ok(()),
+            false => self.has_gone_back().await,
+        }
+    }
+
+    /// Voids the verification and the cursor, and fails for now.
+    pub(super) async fn has_gone_back(&self) -> Attempt<()> {
+        let clear = State::read(self.db)
+            .await?
+            .witness
+            .map_or("", |_| ", witness = ''");
+        let sql = format!(
+            "UPDATE holdfast_move.state SET verified_with = NULL, readings = readings + 1,
+             epoch = epoch + (feed_cursor IS NOT NULL)::int, feed_cursor = NULL {clear}"
+        );
+        self.db.batch_execute(&sql).await?;
+        let why = "Holdfast has gone back in time, as after a start from a copy of its disk; `holdfast move verify` \
+                   names the users that differ";
+        Err(Trouble::Passing(why.to_owned()))
+    }
+
+    /// `true` also if that is no longer known.
+    async fn has(&self, witness: &Witness) -> Attempt<bool> {
+        let (of, name) = (self.of, &witness.name);
         let request = v1::GetAccountRequest {
-            name: name.to_owned(),
-            ..v1::GetAccountRequest::default()
+            name: name.clone(),
+            ..Default::default()
         };
-        let is_there = match Box::pin(self.of.client.get_account(request, &self.of.call)).await {
-            Ok(found) => found.account.is_some_and(|account| account.revision >= revision),
+        let is_new_enough = match Box::pin(of.client.get_account(request, &of.call)).await {
+            Ok(found) => found
+                .account
+                .is_some_and(|account| account.revision >= witness.revision),
             Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => false,
             Err(error) if error.reason == "ACCOUNT_PURGED" => true,
             Err(error) => return Err(error.into()),
         };
-        if is_there {
-            return Ok(());
+        if !is_new_enough || witness.time.is_empty() {
+            return Ok(is_new_enough);
         }
-        let sql =
-            "UPDATE holdfast_move.state SET witness = '', verified_with = NULL, readings = readings + 1";
-        self.db.batch_execute(sql).await?;
-        Err(Trouble::Passing("Holdfast lacks changes that it has had, as after a start from a copy of its disk; run `holdfast move verify --repair`".to_owned()))
+        let mut request = v1::ListAccountChangesRequest {
+            name: name.clone(),
+            ..Default::default()
+        };
+        loop {
+            let page = Box::pin(of.client.list_account_changes(request.clone(), &of.call)).await?;
+            match page
+                .changes
+                .iter()
+                .find(|change| change.revision <= witness.revision)
+            {
+                Some(change) => return Ok(Witness::of_change(change) == *witness),
+                None if page.next_page_token.is_empty() => return Ok(true),
+                None => request.page_token = page.next_page_token,
+            }
+        }
     }
-}
 
-/// The name and the revision, unless they are those of an earlier cluster.
-fn witness(state: &State) -> Option<(&str, u64)> {
-    let noted = state.witness.as_ref()?.strip_suffix(state.target.as_ref()?)?;
-    let (name, revision) = noted.trim_end().split_once(' ')?;
-    Some((name, revision.parse().ok()?))
+    /// Whether a change from after the source's time lies before its cursor.
+    async fn would_skip(&self, state: &State) -> Attempt<bool> {
+        let (Some(cursor @ [_, ..]), Some(time)) = (state.cursor.as_deref(), &state.complete_time) else {
+            return Ok(false);
+        };
+        let time = json::time(time).map_err(Error::invalid)?;
+        let first_from = |start| Box::pin(self.first_after(start, time));
+        match first_from(Start::StartTime(time)).await {
+            Ok(None) => Ok(false),
+            Ok(first) => Ok(first != first_from(Start::Cursor(cursor.to_vec().into())).await?),
+            // A trimmed log is sure of no time before its first change.
+            Err(Trouble::Lasting(Error {
+                kind: ErrorKind::Cluster(cause),
+                ..
+            })) if cause.reason == "CURSOR_EXPIRED" => Ok(false),
+            Err(trouble) => Err(trouble),
+        }
+    }
+
+    /// The first change of a stream that is later than `time`, if there is one yet.
+    async fn first_after(&self, start: Start, time: Timestamp) -> Attempt<Option<Witness>> {
+        let end = self.of.end_of_feed().await?.cursor;
+        let mut watch = self.of.watch_from(Some(start)).await?;
+        let is_later = |at: Timestamp| (at.seconds, at.nanos) > (time.seconds, time.nanos);
+        loop {
+            let message = watch.next().await?;
+            let first = message
+                .changes
+                .iter()
+                .find(|change| change.change_time.is_some_and(is_later));
+            if first.is_some() || has_reached(&message.cursor, &end) {
+                return Ok(first.map(Witness::of_change));
+            }
+        }
+    }
 }

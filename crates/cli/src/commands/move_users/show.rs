@@ -111,6 +111,9 @@ fn problems(first: &[Problem], count: u64) -> String {
         let advice = match one.kind.as_str() {
             "collision" => "change one of the two users",
             "differs" => "find the cause, such as the view or put_back, then verify --repair or accept it",
+            "unreadable" => {
+                "mend the row, the view or the mapping; the row keeps its own credentials and bans"
+            }
             _ => "mend the row, the view or the mapping",
         };
         // Quotation marks show an empty ID, and spaces around one.
