@@ -117,3 +117,26 @@ async fn a_refused_load_makes_no_cluster_and_does_not_bind_the_next() {
     write(&cluster, "root.key", ROOT_KEY);
     assert_eq!(run(&cluster, load, 0).await.json()["created"], 1);
 }
+
+#[tokio::test]
+async fn further_rules_keep_those_of_an_export() {
+    let mut cluster = Cluster::lay_out(Options::one_node());
+    write(&cluster, "users", r#"{"account_id":"ann"}"#);
+    write(
+        &cluster,
+        "users.position.json",
+        r#"{"realm":{"config":{"login_failures_max":5,"default_phone_region":"DE"}}}"#,
+    );
+    write(&cluster, "rules", r#"{"default_phone_region":"CH"}"#);
+    run(
+        &cluster,
+        "load users --restore --rules rules --config node1.toml",
+        0,
+    )
+    .await;
+    cluster.spawn(1);
+    cluster.leader().await;
+    let rules = &run(&cluster, "realm get", 0).await.json()["realm"]["config"];
+    assert_eq!(rules["login_failures_max"], 5);
+    assert_eq!(rules["default_phone_region"], "CH");
+}

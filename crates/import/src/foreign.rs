@@ -214,7 +214,7 @@ impl Foreign {
             (Writer::Json, _) if is_special(file) && !mapping.is_confirmed() => Err(Error::invalid(
                 "--from json needs --mapping for a stream, whose paths are not known in advance",
             )
-            .hint("save the stream or a part of it, and draft one with --dry-run --write-mapping FILE")),
+            .hint("save the stream or a part of it, and draft one with `holdfast import --dry-run --write-mapping FILE`")),
             (Writer::Json, _) => Ok(Records::json_origin(file, encoding, &mapping)?),
             (Writer::Table(program), _) => {
                 mapping.program = program;

@@ -141,7 +141,7 @@ impl Survey {
             return Err(stopped(&reading.file, doubts).hint(match census {
                 _ if mapping.is_confirmed() => "complete the mapping file",
                 Some(_) => {
-                    "settle each field with such an option, or all in a file: --dry-run --write-mapping FILE"
+                    "settle each field with such an option, or all in a file: `holdfast import --dry-run --write-mapping FILE`"
                 }
                 None => "run the command again with such an option for each field",
             }));

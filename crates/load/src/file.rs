@@ -2,6 +2,8 @@
 
 mod digest;
 
+use std::time::SystemTime;
+
 use bytes::Buf;
 use holdfast_client::v1;
 use holdfast_formats::providers::{ColumnMeanings, Mapping};
@@ -35,6 +37,7 @@ pub fn from_file(
         restore: reading.restore,
         ..v1::ImportOptions::default()
     };
+    let written = last_write(reading, &input);
     let load = directory.begin(facts(reading, &input)?, options, input.source.bytes())?;
     load.finish(|| {
         let import_id = load.judge.options.import_id;
@@ -42,6 +45,18 @@ pub fn from_file(
         let mut report = Report::new(import_id, input.unit(), reading.rejects.clone(), saved, screen)
             .of_mode(reading.mode);
         report.begin(0)?;
+        match reading.rejects.as_ref().map(|list| list.canonicalize()) {
+            None => order
+                .observer
+                .say("without --rejects FILE, only the first rejected lines are listed"),
+            Some(Ok(list)) if list.starts_with(order.folder.canonicalize()?) => {
+                return Err(holdfast_formats::Error::invalid(
+                    "--rejects names a file in the folder that the load deletes",
+                )
+                .into());
+            }
+            Some(_) => {}
+        }
         if input.origin.mapping().is_some() && input.source.bytes().is_some() {
             order
                 .observer
@@ -54,12 +69,28 @@ pub fn from_file(
         read(&load, &input, &wanted, |meanings| {
             report.columns(meanings, shows_columns)
         })?;
+        // The file may still have been arriving.
+        if last_write(reading, &input) != written {
+            let why = format!(
+                "{} was changed or removed during the load, so no cluster was made",
+                reading.file.display()
+            );
+            return Err(holdfast_formats::Error::invalid(why)
+                .hint("if its content is the same, run the command again")
+                .into());
+        }
         if let Some(mapping) = input.origin.mapping() {
             require_fields(&load, mapping)?;
         }
         settle(&load, &wanted, &mut report)?;
         report.finish(false, |_, _| Ok(()))
     })
+}
+
+/// The size and the time of a file. `None` for a stream, or if the file is gone.
+fn last_write(reading: &Reading, input: &Input) -> Option<(u64, SystemTime)> {
+    let metadata = input.source.bytes().and(reading.file.metadata().ok())?;
+    Some((metadata.len(), metadata.modified().ok()?))
 }
 
 fn facts(reading: &Reading, input: &Input) -> Result<Facts> {

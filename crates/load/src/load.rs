@@ -6,7 +6,9 @@ use std::sync::Arc;
 use holdfast_client::{new_request_id, v1};
 use holdfast_consensus::Unfounded;
 use holdfast_import::Summary;
-use holdfast_machine::State;
+use holdfast_machine::{FEATURE_LEVEL, State, Write};
+use holdfast_storage::engine::Batch;
+use holdfast_storage::schema::founding;
 use holdfast_types::Stamp;
 use holdfast_wire::convert::{accounts, import};
 use holdfast_wire::status::Problem;
@@ -190,6 +192,19 @@ impl Load<'_> {
         checkpoint.store(self.order, &self.unfounded)
     }
 
+    pub(crate) fn write(&self, stamp: Stamp, writes: &[Write]) -> Result<()> {
+        let mut batch = Batch::default();
+        for write in writes {
+            let (family, key) = write.row();
+            match write.value(stamp) {
+                Some(value) => batch.put(family, key.clone(), value),
+                None => batch.delete(family, key.clone()),
+            }
+        }
+        self.order.engine.write(batch)?;
+        Ok(())
+    }
+
     /// Makes the next load begin anew.
     pub(crate) fn give_up(&self) -> Result<()> {
         self.note(|checkpoint| checkpoint.read = Position::default())?;
@@ -209,6 +224,8 @@ impl Load<'_> {
         })?;
         remove_temporary_files(self.order)?;
         let stamp = self.judge.stamp(self.checkpoint.lock().read.index).next(now());
+        // The stamp of this row says from when on the change log is complete.
+        self.write(stamp, &[founding::write(FEATURE_LEVEL)])?;
         let state = State {
             digest: rand::random(),
             ..state_at(stamp)

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use holdfast_accounts::Versioned;
 use holdfast_client::v1;
-use holdfast_machine::Write;
-use holdfast_storage::engine::{Batch, View};
+use holdfast_storage::engine::View;
 use holdfast_storage::schema::{inhabited, usage};
 use holdfast_types::{Family, Payer, Realm, Usage};
 
@@ -89,22 +88,10 @@ impl Settling<'_> {
         self.usage = self.usage + verdict.growth;
         if !verdict.writes.is_empty() {
             self.has_account = true;
-            self.write(line.index, &verdict.writes)?;
+            self.load
+                .write(self.load.judge.stamp(line.index), &verdict.writes)?;
         }
         Ok(Some(verdict.result))
-    }
-
-    fn write(&self, index: u64, writes: &[Write]) -> Result<()> {
-        let mut batch = Batch::default();
-        for write in writes {
-            let (family, key) = write.row();
-            match write.value(self.load.judge.stamp(index)) {
-                Some(value) => batch.put(family, key.clone(), value),
-                None => batch.delete(family, key.clone()),
-            }
-        }
-        self.load.order.engine.write(batch)?;
-        Ok(())
     }
 
     fn end(self) -> Result<()> {
@@ -118,8 +105,8 @@ impl Settling<'_> {
                 "warning: the realm has {bytes} bytes, which is more than its share, so it refuses new data"
             ));
         }
-        self.write(
-            0,
+        self.load.write(
+            self.load.judge.stamp(0),
             &[
                 inhabited::write(realm.number),
                 usage::write(realm.number, &Payer::Realm, self.usage),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
 use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ struct Cutter {
     disk: FaultyDisk,
     stage: Mutex<Stage>,
     cut: Mutex<Option<(Stage, u64)>>,
+    /// The input, if it is emptied while it is read.
+    shortened: Option<PathBuf>,
 }
 
 impl Observer for Cutter {
@@ -41,7 +44,11 @@ impl Observer for Cutter {
         }
     }
 
-    fn say(&self, _text: &str) {}
+    fn say(&self, text: &str) {
+        if let Some(input) = self.shortened.as_ref().filter(|_| text.contains("of the disk")) {
+            fs::write(input, "").unwrap();
+        }
+    }
 }
 
 struct Dark;
@@ -61,6 +68,7 @@ struct Case {
     runtime: tokio::runtime::Runtime,
     accounts: BTreeMap<String, BTreeSet<String>>,
     rejected: Vec<u64>,
+    shortens: bool,
 }
 
 impl Case {
@@ -88,6 +96,7 @@ impl Case {
             runtime: tokio::runtime::Runtime::new().unwrap(),
             accounts,
             rejected,
+            shortens: false,
         }
     }
 
@@ -120,6 +129,7 @@ impl Case {
                 disk: self.disk.clone(),
                 stage: Mutex::new(Stage::Reading),
                 cut: Mutex::new(cut),
+                shortened: self.shortens.then(|| self.home.path().join("input")),
             }),
             runtime: self.runtime.handle().clone(),
         };
@@ -255,4 +265,14 @@ fn a_load_and_a_restore_leave_each_other_alone() {
         restored.load(None),
         Err(Error::Directory(RestoreError::Unfinished("restore")))
     ));
+}
+
+#[test]
+fn a_file_that_changes_while_it_is_read_makes_no_cluster() {
+    let case = Case {
+        shortens: true,
+        ..Case::new(5)
+    };
+    let error = case.load(None).unwrap_err().to_string();
+    assert!(error.contains("during the load"), "{error}");
 }

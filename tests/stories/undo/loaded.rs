@@ -6,6 +6,30 @@ use holdfast_tests::{api, eventually};
 use super::{Stage, backups};
 use crate::import::secrets::{HASH, fails};
 
+/// Starts the loaded node, and makes a second one the leader.
+async fn start_two(stage: &mut Stage) {
+    let cluster = &mut stage.cluster;
+    cluster.write_config(2, false, &cluster.data_dir(2));
+    cluster.spawn(1);
+    cluster.spawn(2);
+    cluster.leader().await;
+    eventually("node 2 answers", async || cluster.status(2).await.is_some()).await;
+    let (peer, client, admin) = (
+        cluster.peer_address(2),
+        cluster.client_address(2),
+        cluster.admin_address(2),
+    );
+    stage
+        .ok(&format!(
+            "cluster add-learner 2 --peer {peer} --client {client} --admin {admin}"
+        ))
+        .await;
+    stage.cluster.converge().await;
+    stage
+        .script("", "cluster promote 2\ncluster transfer 2\nrealm create other")
+        .await;
+}
+
 #[tokio::test]
 async fn a_loaded_cluster_grows_and_is_searched_undone_erased_from_and_restored() {
     let (folder, extra) = backups();
@@ -31,34 +55,25 @@ async fn a_loaded_cluster_grows_and_is_searched_undone_erased_from_and_restored(
         ))
         .await;
 
-    let cluster = &mut stage.cluster;
-    cluster.write_config(2, false, &cluster.data_dir(2));
-    cluster.spawn(1);
-    cluster.spawn(2);
-    cluster.leader().await;
-    eventually("node 2 answers", async || cluster.status(2).await.is_some()).await;
-    let (peer, client, admin) = (
-        cluster.peer_address(2),
-        cluster.client_address(2),
-        cluster.admin_address(2),
-    );
-    stage
-        .ok(&format!(
-            "cluster add-learner 2 --peer {peer} --client {client} --admin {admin}"
-        ))
-        .await;
-    stage.cluster.converge().await;
-    stage
-        .script("", "cluster promote 2\ncluster transfer 2\nrealm create other")
-        .await;
+    start_two(&mut stage).await;
     stage.ends(4, "account create --email U7@example.org").await;
 
+    stage.ends(2, "watch --since 1h --until 0s").await;
     let search = "account search attributes.plan gold";
     stage.back_up().await;
     stage
         .ok("account where has:attributes.plan --set attributes.plan=free --apply --actor job7")
         .await;
     assert_eq!(stage.ok(search).await.stdout.matches("account_id").count(), 0);
+    assert_eq!(
+        stage
+            .ok("watch --since BEFORE --until 0s")
+            .await
+            .stdout
+            .matches("job7")
+            .count(),
+        50
+    );
     stage.ok("UNDO --by-actor job7 --apply").await;
     assert_eq!(stage.ok(search).await.stdout.matches("account_id").count(), 50);
 

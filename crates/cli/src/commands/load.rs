@@ -40,7 +40,7 @@ pub(crate) struct Load {
     #[arg(long)]
     replace: bool,
     /// Restore accounts exactly as they were exported, including creation times and deletions.
-    /// Without --rules, the realm gets the rules of the export.
+    /// The realm gets the rules of the export, except for those in --rules.
     #[arg(long)]
     restore: bool,
     /// Encoding of a file that is not Unicode, such as windows-1252 or cp850.

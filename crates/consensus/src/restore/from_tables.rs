@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_machine::{State, layout};
 use holdfast_storage::engine::{Batch, Engine, EngineError};
+use holdfast_storage::schema::founding;
 use holdfast_types::{Family, ShardId};
 use prost::Message;
 
@@ -12,8 +13,11 @@ use crate::restore::from_backup::{Mark, RestoreError, Restored, refuse_a_node, u
 use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 
-/// The rows count as those of this entry. No log has it, so new members get a snapshot.
-const LOADED: LogPosition = LogPosition { term: 1, index: 1 };
+/// No log has this entry, so new members get a snapshot.
+const LOADED: LogPosition = LogPosition {
+    term: 1,
+    index: founding::LOADED_INDEX,
+};
 
 /// A directory that belongs to no cluster yet.
 pub struct Unfounded {

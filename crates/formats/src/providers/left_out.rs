@@ -276,7 +276,7 @@ mod tests {
             tally.add(&rest.remarks);
         }
         assert_eq!(tally.left_out.0.len(), FIELDS_MAX + 1);
-        assert_eq!(tally.left_out.0[&(OTHERS.to_owned(), NO_FIELD)].0, 5);
+        assert_eq!(tally.left_out.0[&(OTHERS.to_owned(), NO_FIELD.into())].0, 5);
     }
 
     #[test]

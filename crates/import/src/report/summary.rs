@@ -189,7 +189,7 @@ impl Report {
         if !self.plain_columns.is_empty() {
             text.push_str(&format!(
                 "\nThese columns were taken for plain attributes, which bar no login: {}\n\
-                 To decide about each column, use --dry-run --write-mapping FILE.",
+                 To decide about each column, use `holdfast import --dry-run --write-mapping FILE`.",
                 self.plain_columns.join(", ")
             ));
         }

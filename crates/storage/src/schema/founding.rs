@@ -9,7 +9,9 @@
 use bytes::Bytes;
 use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_machine::{Expect, Mutation, Write};
-use holdfast_types::{ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Usage};
+use holdfast_types::{
+    ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Stamp, Usage,
+};
 
 use super::{Damaged, SHARD, bytes, message, realm, row, usage};
 use crate::engine::{EngineError, View};
@@ -21,6 +23,9 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 
 /// The number of the realm that exists from the start.
 pub const DEFAULT: RealmNumber = RealmNumber(1);
+
+/// The log index that the rows of a load count as. In other clusters, it is before all changes.
+pub const LOADED_INDEX: u64 = 1;
 
 /// The proposal that creates the default realm, with new keys, and records with which feature level
 /// the cluster was created. It has no effect if the realm exists. For `oldest_normalizer`, see
@@ -72,6 +77,11 @@ pub fn write(feature_level: u32) -> Write {
 pub fn read(view: &dyn View) -> Result<u32, EngineError> {
     let founding = row::get(view, KIND, &KEY, decode)?;
     Ok(founding.map_or(Feature::Accounts.level(), |founding| founding.value))
+}
+
+/// When the cluster was created, or its load ended.
+pub(super) fn stamp(view: &dyn View) -> Result<Option<Stamp>, EngineError> {
+    Ok(row::get(view, KIND, &KEY, decode)?.map(|founding| founding.stamp))
 }
 
 fn decode(record: Bytes) -> Result<u32, Damaged> {

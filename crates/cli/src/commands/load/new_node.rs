@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use holdfast_consensus::RestoreError;
 use holdfast_import::Summary;
 use holdfast_load::{Error, Limits, Order};
+use holdfast_storage::engine::says_disk_full;
 use holdfast_types::Realm;
 use serde_json::json;
 
@@ -38,9 +40,12 @@ pub(crate) struct NewNode {
 }
 
 impl NewNode {
-    /// The realm to create. Without `--rules`, it has those in the file `exported`.
+    /// The realm to create. `--rules` overrides the rules in the file `exported`.
     pub(crate) fn realm(&self, global: &Global, exported: Option<&Path>) -> Result<Realm, Failure> {
-        rules::new_realm(global.realm_name(), self.rules.as_deref().or(exported))
+        rules::new_realm(
+            global.realm_name(),
+            exported.into_iter().chain(self.rules.as_deref()),
+        )
     }
 
     /// Runs a load, and prints its summary. Returns the number of rejected lines.
@@ -52,6 +57,11 @@ impl NewNode {
     ) -> Result<u64, Failure> {
         let config = settings::configuration(&self.config)?;
         let (cluster, directory) = (new_cluster(&config, "")?, &config.node.data_dir);
+        if config.node.read_replica {
+            return Err(Failure::usage(
+                "node.read_replica: the first node of a cluster must be a voter",
+            ));
+        }
         check_id_is_new(&config).await?;
         data_dir::keep_new_files_private();
         data_dir::create(directory)?;
@@ -99,8 +109,12 @@ fn failure(error: Error, directory: &Path) -> Failure {
         format!("empty {} to begin anew", directory.display()),
     );
     with_advice(match error {
+        _ if says_disk_full(&why) => Failure::new(Exit::Conflict, why),
         Error::Input(error) => error.into(),
         Error::Source(error) => error.into(),
+        Error::Directory(RestoreError::InUse { .. }) => Failure::new(Exit::Conflict, why).hint(
+            "nothing was changed; if a load has made this node, that load is complete, so start the node",
+        ),
         Error::Directory(error) => failed(error.into()),
         Error::RootKey(error) if error.may_pass() => Failure::new(Exit::Unavailable, why),
         Error::RootKey(_) => Failure::usage(why).hint("check [root_key] in the configuration"),

@@ -88,10 +88,13 @@ impl Observer for Stages {
             *last_line = Instant::now();
             let (done, left) = (bar.position(), span_text(bar.eta().as_millis() as u64));
             match bar.length() {
+                Some(total) if done > total => {
+                    note!("{}: {done}, which is more than estimated", bar.message())
+                }
                 Some(total) => note!(
                     "{}: {} %, about {left} left",
                     bar.message(),
-                    100 * done / total.max(done).max(1)
+                    100 * done / total.max(1)
                 ),
                 None => note!("{}: {}", bar.message(), output::bytes(done)),
             }

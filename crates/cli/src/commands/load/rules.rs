@@ -9,21 +9,23 @@ use holdfast_storage::schema::founding::fresh_realm;
 use holdfast_types::{Realm, RealmId, Rejection};
 use holdfast_wire::convert::{realm_life, realms};
 use holdfast_wire::status::Problem;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::commands::realm::rules::{change, differences, to_json};
 use crate::terminal::exit::{Exit, Failure};
 
-/// A realm with the rules in `file`. `name` is `realms/{realm}`.
-pub(super) fn new_realm(name: String, file: Option<&Path>) -> Result<Realm, Failure> {
+/// A realm with the rules in these files, of which later ones win. `name` is `realms/{realm}`.
+pub(super) fn new_realm<'p>(name: String, files: impl Iterator<Item = &'p Path>) -> Result<Realm, Failure> {
     let mut realm = fresh_realm(RealmId::default_realm())
         .map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
     let defaults = realms::to_message(&realm).config.unwrap_or_default();
-    let read = |file: &Path| {
-        changed(&text::read(file)?, &defaults)
-            .map_err(|why| Failure::usage(format!("{}: {why}", file.display())))
-    };
-    let (config, paths) = file.map(read).transpose()?.unwrap_or_default();
+    let mut rules = Map::new();
+    for file in files {
+        let read = rules_in(&text::read(file)?, &to_json(&defaults));
+        rules.extend(read.map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?);
+    }
+    let (config, paths) = change(&differences(&rules.into(), &defaults))
+        .map_err(|why| Failure::usage(why).hint("write it as `holdfast realm get --output json` does"))?;
     let request = realm_life::create_realm(v1::CreateRealmRequest {
         realm: Some(v1::Realm {
             name,
@@ -42,14 +44,16 @@ pub(super) fn new_realm(name: String, file: Option<&Path>) -> Result<Realm, Fail
     }
 }
 
-/// The rules in a text that are not the defaults, and their paths.
-fn changed(text: &str, defaults: &v1::RealmConfig) -> Result<(v1::RealmConfig, Vec<String>), String> {
+/// The rules in a text. `known` has their defaults.
+fn rules_in(text: &str, known: &Value) -> Result<Map<String, Value>, String> {
     let document: Value = serde_json::from_str(text).map_err(|why| format!("not valid JSON: {why}"))?;
-    let (rules, known) = (
-        document.pointer("/realm/config").unwrap_or(&document),
-        to_json(defaults),
-    );
-    for (rule, value) in rules.as_object().ok_or("the rules must be a JSON object")? {
+    let rules = ["/realm/config", "/config", ""]
+        .iter()
+        .find_map(|path| document.pointer(path));
+    let rules = rules
+        .and_then(Value::as_object)
+        .ok_or("the rules must be a JSON object")?;
+    for (rule, value) in rules {
         if known.get(rule).is_none() && rule != "username_issuer" {
             return Err(format!("`{rule}` is no rule of a realm"));
         }
@@ -59,5 +63,5 @@ fn changed(text: &str, defaults: &v1::RealmConfig) -> Result<(v1::RealmConfig, V
             );
         }
     }
-    change(&differences(rules, defaults))
+    Ok(rules.clone())
 }

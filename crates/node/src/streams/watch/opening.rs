@@ -137,7 +137,7 @@ fn first_position(
         Start::Now => with(next, Delivered::All),
         Start::Snapshot => with(next, Delivered::Through(None)),
         Start::Time(time) => {
-            if time < complete_from(&log).map_err(unreadable)? {
+            if time < log.complete_from().map_err(unreadable)? {
                 return Err(expired(shard, &log));
             }
             let first = shard
@@ -180,20 +180,9 @@ fn check_origin(field: &str, belongs: bool, reached: bool) -> Result<(), Rejecti
     Err(Rejection::Invalid(vec![FieldViolation::new(field, wrong)]))
 }
 
-/// The earliest time from which on all changes are kept.
-fn complete_from(log: &ChangeLog<'_>) -> Result<Millis, EngineError> {
-    if log.kept().start == 0 {
-        return Ok(Millis(0));
-    }
-    // A change of the same millisecond may have been deleted.
-    let oldest = log.first_from(log.kept().start)?;
-    let oldest = oldest.map_or(log.state.stamp, |place| place.stamp);
-    Ok(oldest.millis().plus(1))
-}
-
 /// The failure of a stream whose next changes may have been deleted.
 pub(super) fn expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
-    let oldest = match complete_from(log) {
+    let oldest = match log.complete_from() {
         Ok(oldest) => oldest,
         Err(error) => return shard.stop_on_unreadable_row(&error),
     };

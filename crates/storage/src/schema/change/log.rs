@@ -5,11 +5,11 @@ use std::ops::{Bound, Range};
 
 use holdfast_accounts::ChangeKind;
 use holdfast_machine::{State, envelope, layout};
-use holdfast_types::{AccountId, Family, OlderChange, RealmNumber, ShardId, Stamp};
+use holdfast_types::{AccountId, Family, Millis, OlderChange, RealmNumber, ShardId, Stamp};
 
 use super::{ChangeRow, FAMILY, changes_from, read_row};
 use crate::engine::{Direction, EngineError, Row, View};
-use crate::schema::Damaged;
+use crate::schema::{Damaged, founding};
 
 /// Number of parts of the log whose size is estimated separately.
 const PARTS: u64 = 64;
@@ -62,6 +62,22 @@ impl<'v> ChangeLog<'v> {
     /// The log indexes whose changes are kept.
     pub fn kept(&self) -> Range<u64> {
         self.state.change_floor..self.applied + 1
+    }
+
+    /// The earliest time from which on all changes are kept.
+    pub fn complete_from(&self) -> Result<Millis, EngineError> {
+        let floor = self.state.change_floor;
+        if floor == 0 {
+            return Ok(Millis(0));
+        }
+        let oldest = match founding::stamp(self.view)? {
+            Some(loaded) if floor == founding::LOADED_INDEX + 1 => loaded,
+            _ => self
+                .first_from(floor)?
+                .map_or(self.state.stamp, |place| place.stamp),
+        };
+        // A change of the same millisecond may be missing.
+        Ok(oldest.millis().plus(1))
     }
 
     /// The changes in log order, from this place on.
