@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use holdfast_sinks::Error;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::unqueued::{foundations, unlisted, unreported};
+pub(crate) use self::unqueued::{TIMELINE, foundations, unlisted, unreported};
 use crate::Attempt;
 use crate::settings::Settings;
 

@@ -126,7 +126,13 @@ impl Session<'_> {
 
     /// Why the last verification does not hold, if it does not.
     pub(crate) async fn voided(&self, state: &State) -> Attempt<Option<String>> {
-        Ok(voided(state.verified_with.as_deref(), &self.foundations().await?))
+        // After the switch, a standby that lacks rows also has the cursor from before them.
+        let harmless = matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE);
+        Ok(voided(
+            state.verified_with.as_deref(),
+            &self.foundations().await?,
+            harmless,
+        ))
     }
 
     /// What prevents the next step, apart from the problems of single users.
@@ -149,7 +155,7 @@ impl Session<'_> {
                 all.extend(
                     self.voided(state)
                         .await?
-                        .map(|why| format!("`finish` will refuse, because {why}")),
+                        .map(|why| format!("`back` and `finish` will refuse, because {why}")),
                 );
                 return Ok(all);
             }
@@ -165,8 +171,12 @@ impl Session<'_> {
     }
 }
 
-/// Why a verification does not hold, if it does not.
-pub(crate) fn voided(verified_with: Option<&str>, now: &BTreeMap<String, String>) -> Option<String> {
+/// Why a verification does not hold, if it does not. The foundation `harmless` may have changed.
+pub(crate) fn voided(
+    verified_with: Option<&str>,
+    now: &BTreeMap<String, String>,
+    harmless: Option<&str>,
+) -> Option<String> {
     let then = verified_with.and_then(|json| serde_json::from_str::<BTreeMap<String, String>>(json).ok());
     let Some(then) = then else {
         return Some("the accounts are not verified; run `holdfast move verify`".to_owned());
@@ -174,9 +184,9 @@ pub(crate) fn voided(verified_with: Option<&str>, now: &BTreeMap<String, String>
     let gone = then.keys().filter(|name| !now.contains_key(*name));
     let changed = now
         .keys()
-        .filter(|name| then.get(*name) != now.get(*name))
+        .filter(|name| then.get(*name) != now.get(*name) && Some(name.as_str()) != harmless)
         .chain(gone);
     let changed = changed.cloned().collect::<Vec<_>>().join(" and ");
-    (then != *now)
+    (!changed.is_empty())
         .then(|| format!("{changed} changed since the verification began; run `holdfast move verify` again"))
 }

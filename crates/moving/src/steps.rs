@@ -66,11 +66,14 @@ impl Move {
                     return Err(refusal("a switch is under way", "wait for its end"));
                 }
                 Phase::Switched if state.cursor.is_some() => {
-                    self.session(&db)
-                        .await?
-                        .lasting_problems()
-                        .await?
-                        .require_none()?;
+                    let session = self.session(&db).await?;
+                    session.lasting_problems().await?.require_none()?;
+                    if let Some(why) = session.voided(&state).await? {
+                        return Err(refusal(
+                            why,
+                            "the rows may lack changes; --force returns without them",
+                        ));
+                    }
                     self.enter(&db, state, Phase::Closing).await?;
                 }
                 Phase::Closing | Phase::Forced => {}

@@ -62,7 +62,7 @@ impl Move {
             let after = self.session(&db).await?.foundations().await?;
             let sql =
                 "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now(), note = NULL WHERE epoch = $1";
-            if let Some(why) = status::voided(Some(&before), &after) {
+            if let Some(why) = status::voided(Some(&before), &after, None) {
                 return Err(refusal(why, "change nothing else until it ends"));
             }
             if db.execute(sql, &[&epoch, &before]).await? == 0 {

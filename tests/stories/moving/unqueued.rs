@@ -60,6 +60,34 @@ async fn all_that_the_view_rests_on_voids_the_verification() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_return_goes_to_rows_that_were_restored_past_the_triggers() {
+    let Some(site) = Site::start(
+        "no_return_goes_to_rows_that_were_restored_past_the_triggers",
+        Cluster::single(),
+    )
+    .await
+    else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 9");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account restrict 3 banned", 0, "").await;
+    site.until("SELECT banned AND NOT EXISTS (SELECT FROM holdfast_move.queue) FROM users WHERE id = 3")
+        .await;
+    site.sql("ALTER TABLE users DISABLE TRIGGER ALL; UPDATE users SET banned = false WHERE id = 3");
+    site.set_up().await;
+    site.expect("back", 4, "a trigger changed").await;
+    site.expect("verify --repair", 0, "").await;
+    site.expect("back", 0, "").await;
+    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "t");
+}
+
 fn copy_disk(site: &Site) {
     site.cluster.freeze(1);
     run(Command::new("cp")

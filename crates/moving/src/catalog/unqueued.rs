@@ -72,11 +72,14 @@ pub(crate) async fn unreported(db: &Client, settings: &Settings) -> Attempt<Vec<
     ))
 }
 
+/// The foundation that a failover changes.
+pub(crate) const TIMELINE: &str = "the timeline (after a failover)";
+
 /// All that a verification rests on, by its name in messages. An `xmin` also shows a change that
 /// was taken back. A table's file shows that it was rewritten.
 pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
     // The names of columns matter only to functions and to a view that takes a whole row.
-    let query = ", types (id) AS (
+    let query = format!("{REACHED}, types (id) AS (
             SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
             UNION SELECT unnest(ARRAY[typelem, typbasetype, atttypid]) FROM types JOIN pg_type ON oid = id
                   LEFT JOIN pg_attribute ON attrelid = typrelid
@@ -96,9 +99,9 @@ pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTr
             UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
             UNION ALL SELECT 'a trigger', t.xmin::text FROM watched
                       JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
-            UNION ALL SELECT 'the timeline (after a failover)', left(pg_walfile_name(pg_current_wal_lsn()), 8)
-        ) facts (name, fact) GROUP BY name";
-    let rows = ask(db, settings, false, &format!("{REACHED} {query}")).await?;
+            UNION ALL SELECT '{TIMELINE}', left(pg_walfile_name(pg_current_wal_lsn()), 8)
+        ) facts (name, fact) GROUP BY name");
+    let rows = ask(db, settings, false, &query).await?;
     let facts = rows.iter().map(|row| (row.get(0), row.get(1)));
     Ok(facts.chain(constant_tables(db, settings).await?).collect())
 }

@@ -228,6 +228,10 @@ impl Session<'_> {
         if let Err(trouble) = Open::read(self.db, &self.of.settings, None).await?.require_none() {
             return state.give_up(self.db, told(&trouble)).await;
         }
+        // Rows that have passed the triggers may be old, and would overwrite their accounts.
+        if let Some(why) = self.voided(&state).await? {
+            return state.give_up(self.db, why).await;
+        }
         // The accepted losses take effect now, and not at some later change of their users.
         queue::add_problems(self.db, false).await?;
         state.note = None;
