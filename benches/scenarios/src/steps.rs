@@ -56,11 +56,7 @@ pub(crate) enum Step {
     /// Creates accounts in batches, until the part's accounts exist, or this share of them.
     Fill { row: Option<String>, share: Option<f64> },
     /// Replaces Holdfast's cluster with one that gets the accounts of `fill` from a file.
-    FromFile {
-        row: String,
-        way: Way,
-        share: Option<f64>,
-    },
+    FromFile { row: String, way: Way },
     /// Puts items into accounts that `fill` has created.
     FillItems { row: Option<String>, items: Items },
     /// Records a first login of all accounts, or of this share. Whole logins then use only these.
@@ -249,9 +245,6 @@ impl Step {
         if let Step::Fill {
             share: Some(share), ..
         }
-        | Step::FromFile {
-            share: Some(share), ..
-        }
         | Step::FirstLogins {
             share: Some(share), ..
         } = self
@@ -362,7 +355,7 @@ impl<'a> Turn<'a> {
     fn perform(&mut self, step: &Step) -> Result<()> {
         match step {
             Step::Fill { row, share } => self.fill(row.as_deref(), share.unwrap_or(1.0))?,
-            Step::FromFile { row, way, share } => self.fill_from_file(row, *way, share.unwrap_or(1.0))?,
+            Step::FromFile { row, way } => self.fill_from_file(row, *way)?,
             Step::Move { changes_per_second } => self.move_shop(*changes_per_second)?,
             Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
             Step::FirstLogins { row, share } => self.first_logins(row.as_deref(), share.unwrap_or(1.0))?,

@@ -58,9 +58,9 @@ struct Stage {
 }
 
 impl Turn<'_> {
-    pub(super) fn fill_from_file(&mut self, row: &str, way: Way, share: f64) -> Result<()> {
+    pub(super) fn fill_from_file(&mut self, row: &str, way: Way) -> Result<()> {
         ensure!(self.part.tuning.nodes == 1, "`from-file` needs `nodes = 1`");
-        let accounts = (self.part.accounts as f64 * share).ceil() as u64;
+        let accounts = self.part.accounts;
         let population = self.options(accounts, 1).population();
         // Only an import needs a node. Otherwise even an idle one would count in the usage.
         match way {
