@@ -18,6 +18,10 @@ pub(crate) fn is_switched(realm: &v1::Realm) -> bool {
     realm.mirror.as_ref().is_some_and(|mirror| mirror.switched)
 }
 
+fn generation(realm: &v1::Realm) -> u64 {
+    realm.mirror.as_ref().map_or(0, |mirror| mirror.generation)
+}
+
 pub(crate) fn is_of(realm: &v1::Realm, state: &State) -> bool {
     realm
         .mirror
@@ -100,6 +104,28 @@ impl Move {
         ))
     }
 
+    /// Whether the source is a standby that may have missed both a switch and the return. Each of
+    /// them begins a generation. So does each start of `run`, but only a switch adds the consumer.
+    pub(crate) async fn may_have_missed_return(
+        &self,
+        db: &Client,
+        state: &State,
+        realm: &v1::Realm,
+    ) -> Attempt<bool> {
+        let is_behind = state
+            .generation
+            .is_some_and(|known| generation(realm) >= known + 2);
+        if !is_behind || is_switched(realm) || !timeline::is_new(db).await? {
+            return Ok(false);
+        }
+        let request = v1::ListConsumersRequest {
+            parent: self.realm.clone(),
+            consistency: None,
+        };
+        let listed = self.client.list_consumers(request, &self.call).await?;
+        Ok(listed.consumers.iter().any(|one| one.id == CONSUMER))
+    }
+
     /// Opens or closes the realm, and returns the new generation.
     ///
     /// `realm` was read before the phase is checked here. Lifting the fence first changes the
@@ -131,14 +157,17 @@ impl Move {
         };
         match self.client.set_mirror(request, &self.call).await {
             Ok(set) => {
+                let generation = generation(&set.realm.unwrap_or_default());
+                if state.generation.is_some() {
+                    db.batch_execute(&format!(
+                        "UPDATE holdfast_move.state SET generation = {generation}"
+                    ))
+                    .await?;
+                }
                 if !switched {
                     timeline::admit(db).await?;
                 }
-                Ok(set
-                    .realm
-                    .and_then(|realm| realm.mirror)
-                    .unwrap_or_default()
-                    .generation)
+                Ok(generation)
             }
             Err(error) if error.reason == "ETAG_MISMATCH" => Err(Trouble::Passing(error.to_string())),
             Err(error) if error.violations.iter().any(|wrong| wrong.field == "confirm") => Err(refusal(

@@ -142,12 +142,13 @@ impl Move {
                     true => "the source has missed a switch, but has refused all writes",
                     false => "the realm was open without the fence, so the source may have taken writes",
                 };
-                state.note = Some(why.to_owned());
-                state.enter(db, Phase::Switched, None).await?;
-                (self.notify)(&format!(
-                    "warning: {why}; the fence is up again; see `holdfast move status`"
-                ));
-                Ok(())
+                self.fence_again(db, state, why).await
+            }
+            Phase::Mirroring | Phase::Fenced | Phase::Forced
+                if Box::pin(self.may_have_missed_return(db, &state, &realm)).await? =>
+            {
+                self.fence_again(db, state, "the source may have missed a switch and the return")
+                    .await
             }
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;
@@ -189,6 +190,22 @@ impl Move {
                 state.enter(db, Phase::Mirroring, None).await
             }
         }
+    }
+
+    /// Keeps a source that may lack changes from overwriting their accounts.
+    async fn fence_again(&self, db: &Client, mut state: State, why: &str) -> Attempt<()> {
+        // A forced return leaves a cursor, which is older than the source's own writes.
+        db.execute(
+            "UPDATE holdfast_move.state SET feed_cursor = NULL WHERE epoch = $1",
+            &[&state.epoch],
+        )
+        .await?;
+        (state.note, state.cursor) = (Some(why.to_owned()), None);
+        state.enter(db, Phase::Switched, None).await?;
+        (self.notify)(&format!(
+            "warning: {why}; the fence is up again; see `holdfast move status`"
+        ));
+        Ok(())
     }
 
     async fn has_account(&self, id: &str) -> Attempt<bool> {

@@ -24,10 +24,12 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
     feed_cursor bytea,
     complete_time timestamptz         -- all earlier changes of Holdfast were put back
 );
--- The last change that both sides have had. A move that began with release 0.4.0 lacks the column.
+-- A move that began with release 0.4.0 lacks these columns.
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'holdfast_move.state'::regclass AND attname = 'witness') THEN
-        ALTER TABLE holdfast_move.state ADD witness text NOT NULL DEFAULT '';
+        ALTER TABLE holdfast_move.state
+            ADD witness text NOT NULL DEFAULT '',     -- the last change that both sides have had
+            ADD generation bigint NOT NULL DEFAULT 0; -- the last one of the realm's mirror
     END IF;
 END $$;
 INSERT INTO holdfast_move.state DEFAULT VALUES ON CONFLICT DO NOTHING;

@@ -57,6 +57,8 @@ pub(crate) struct State {
     pub(crate) verified_with: Option<String>,
     /// `None`: the table lacks the column.
     pub(crate) witness: Option<String>,
+    /// `None`: the table lacks the column.
+    pub(crate) generation: Option<u64>,
     /// `None` during a snapshot.
     pub(crate) complete_time: Option<String>,
     /// `None`: it is not known what the source lacks. Empty: a snapshot is to begin.

@@ -12,7 +12,8 @@ use crate::state::{Phase, State};
 use crate::{Attempt, Move, catalog, once, realm, timeline, told};
 
 pub(crate) const POSITION_LOST: &str = "the source has lost its place in Holdfast's changes; `holdfast move verify` \
-     names the users that differ, and with --repair it overwrites their rows";
+     names the users that differ, and with --repair it overwrites their rows; if the rows are newer, as after a \
+     start of Holdfast from an older disk, keep them with `holdfast move back --force`";
 
 /// The state of a move.
 #[derive(Debug, Serialize)]
@@ -139,33 +140,32 @@ impl Session<'_> {
     pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> Attempt<Vec<String>> {
         let mut all = catalog::unlisted(self.db, &self.of.settings).await?;
         all.extend(catalog::unwatched(self.db, &self.of.settings).await?);
-        let obstacle = match (state.phase, realm::is_switched(realm)) {
-            (_, true) if timeline::refuses_writes(self.db).await? => {
-                "the source has missed a switch, and Holdfast takes the writes"
-            }
-            (Phase::Mirroring | Phase::Forced, true) => {
-                "both sides take writes; start `holdfast move run` at once"
-            }
-            (Phase::Switched, _) if state.cursor.is_none() => POSITION_LOST,
-            (Phase::Switched, false) => {
-                "neither side takes writes; run `holdfast move switch` or `holdfast move back`"
-            }
-            (Phase::Opening | Phase::Closing, _) => return Ok(all),
-            (Phase::Switched, true) => {
-                all.extend(
-                    self.voided(state)
-                        .await?
-                        .map(|why| format!("`back` and `finish` will refuse, because {why}")),
-                );
-                return Ok(all);
-            }
-            _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
-            _ => {
-                all.extend(catalog::unseen_standbys(self.db).await?);
-                all.extend(self.voided(state).await?);
-                return Ok(all);
-            }
-        };
+        let obstacle =
+            match (state.phase, realm::is_switched(realm)) {
+                (_, true) if timeline::refuses_writes(self.db).await? => {
+                    "the source has missed a switch, and Holdfast takes the writes"
+                }
+                (Phase::Mirroring | Phase::Forced, true) => {
+                    "both sides take writes; start `holdfast move run` at once"
+                }
+                (Phase::Switched, _) if state.cursor.is_none() => POSITION_LOST,
+                (Phase::Switched, false) => {
+                    "neither side takes writes; run `holdfast move switch` or `holdfast move back`"
+                }
+                (Phase::Opening | Phase::Closing, _) => return Ok(all),
+                (Phase::Switched, true) => {
+                    all.extend(self.voided(state).await?.map(|why| {
+                        format!("`back` will verify first and `finish` will refuse, because {why}")
+                    }));
+                    return Ok(all);
+                }
+                _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
+                _ => {
+                    all.extend(catalog::unseen_standbys(self.db).await?);
+                    all.extend(self.voided(state).await?);
+                    return Ok(all);
+                }
+            };
         all.push(obstacle.to_owned());
         Ok(all)
     }

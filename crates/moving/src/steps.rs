@@ -13,6 +13,8 @@ use crate::state::{HELD_UP, Phase, State};
 use crate::status::POSITION_LOST;
 use crate::{Attempt, Move, POLL, catalog, once, problems, realm, refusal};
 
+const VERIFIES_FIRST: &str = "the verification is void, so all users are compared first";
+
 impl Move {
     /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
     /// long it has waited for the pause to end. Needs [`run`](Self::run).
@@ -47,7 +49,8 @@ impl Move {
         .await
     }
 
-    /// Makes the source take the writes again. Otherwise like [`switch`](Self::switch).
+    /// Makes the source take the writes again, after a new verification if the last is void.
+    /// Otherwise like [`switch`](Self::switch).
     pub async fn back(&self, accept: &[String]) -> Result<Duration, Error> {
         once(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
@@ -67,13 +70,11 @@ impl Move {
                 }
                 Phase::Switched if state.cursor.is_some() => {
                     let session = self.session(&db).await?;
-                    session.lasting_problems().await?.require_none()?;
-                    if let Some(why) = session.voided(&state).await? {
-                        return Err(refusal(
-                            why,
-                            "the rows may lack changes; --force returns without them",
-                        ));
+                    if session.voided(&state).await?.is_some() {
+                        (self.notify)(VERIFIES_FIRST);
+                        Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
+                    session.lasting_problems().await?.require_none()?;
                     self.enter(&db, state, Phase::Closing).await?;
                 }
                 Phase::Closing | Phase::Forced => {}

@@ -11,6 +11,8 @@ use crate::{Attempt, refusal, told};
 pub(crate) const REFUSES: &str =
     "after a failover, the source refuses writes until `holdfast move run` reaches both sides";
 
+const IS_NEW: &str = "admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+
 /// Fails if the server does not tell its place in its log. Each write would then fail.
 pub(crate) async fn require_functions(db: &Client) -> Attempt<()> {
     let sql = "SELECT pg_walfile_name(pg_current_wal_lsn()), pg_current_wal_flush_lsn()";
@@ -31,9 +33,16 @@ pub(crate) async fn admit(db: &Client) -> Attempt<()> {
     Ok(db.batch_execute(sql).await?)
 }
 
+/// Whether a standby has taken over since the realm was last closed.
+pub(crate) async fn is_new(db: &Client) -> Attempt<bool> {
+    let sql = format!("SELECT {IS_NEW} FROM holdfast_move.timeline");
+    Ok(db.query_one(&sql, &[]).await?.get(0))
+}
+
 /// Whether the source refuses writes although the fence is down.
 pub(crate) async fn refuses_writes(db: &Client) -> Attempt<bool> {
-    let sql = "SELECT admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8) AND phase IN ('mirroring', 'forced')
-               FROM holdfast_move.timeline, holdfast_move.state";
-    Ok(db.query_one(sql, &[]).await?.get(0))
+    let sql = format!(
+        "SELECT {IS_NEW} AND phase IN ('mirroring', 'forced') FROM holdfast_move.timeline, holdfast_move.state"
+    );
+    Ok(db.query_one(&sql, &[]).await?.get(0))
 }

@@ -84,6 +84,38 @@ async fn a_standby_does_not_repeat_a_forced_return() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_missed_a_switch_and_the_return_lifts_no_ban() {
+    const TEST: &str = "a_standby_that_missed_a_switch_and_the_return_lifts_no_ban";
+    let Some(mut site) = Site::start(TEST, Cluster::single()).await else {
+        return;
+    };
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 5");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    let mut standby = site.postgres.standby();
+    standby.stop();
+    site.expect("switch", 0, "").await;
+    site.holdfast("account restrict 3 banned", 0, "").await;
+    site.expect("back", 0, "").await;
+    site.postgres.fail_over(standby).await;
+    site.until("SELECT phase = 'switched' FROM holdfast_move.state")
+        .await;
+    assert!(!site.source_takes_writes());
+    site.expect("back", 4, "lost its place").await;
+    site.expect("verify --repair", 0, "").await;
+    site.expect("back", 0, "").await;
+    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "t");
+
+    // The next standby has missed nothing.
+    let standby = site.postgres.standby();
+    site.postgres.fail_over(standby).await;
+    eventually("the source takes writes", async || site.source_takes_writes()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_may_be_newer() {
     let Some(site) = Site::start("a_restored_cluster_may_be_newer", Cluster::single()).await else {
         return;

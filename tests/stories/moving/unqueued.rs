@@ -82,7 +82,7 @@ async fn no_return_goes_to_rows_that_were_restored_past_the_triggers() {
         .await;
     site.sql("ALTER TABLE users DISABLE TRIGGER ALL; UPDATE users SET banned = false WHERE id = 3");
     site.set_up().await;
-    site.expect("back", 4, "a trigger changed").await;
+    site.expect("back", 4, "open problems: 1").await;
     site.expect("verify --repair", 0, "").await;
     site.expect("back", 0, "").await;
     assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "t");
