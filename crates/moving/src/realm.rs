@@ -14,6 +14,8 @@ const CONSUMER: &str = "moved-from-postgres";
 /// A user whom the view hides by mistake is purged after the realm's grace, and that is final.
 const GRACE_SECONDS_MIN: i64 = 24 * 3_600;
 
+pub(crate) const MISSED_RETURN: &str = "the source may have missed a switch and the return";
+
 pub(crate) fn is_switched(realm: &v1::Realm) -> bool {
     realm.mirror.as_ref().is_some_and(|mirror| mirror.switched)
 }
@@ -115,7 +117,7 @@ impl Move {
         let is_behind = state
             .generation
             .is_some_and(|known| generation(realm) >= known + 2);
-        if !is_behind || is_switched(realm) || !timeline::is_new(db).await? {
+        if !is_behind || !is_of(realm, state) || is_switched(realm) || !timeline::is_new(db).await? {
             return Ok(false);
         }
         let request = v1::ListConsumersRequest {

@@ -147,8 +147,7 @@ impl Move {
             Phase::Mirroring | Phase::Fenced | Phase::Forced
                 if Box::pin(self.may_have_missed_return(db, &state, &realm)).await? =>
             {
-                self.fence_again(db, state, "the source may have missed a switch and the return")
-                    .await
+                self.fence_again(db, state, realm::MISSED_RETURN).await
             }
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;

@@ -148,8 +148,9 @@ impl Session<'_> {
                 (Phase::Mirroring | Phase::Forced, true) => {
                     "both sides take writes; start `holdfast move run` at once"
                 }
-                (Phase::Switched, _) if state.cursor.is_none() => POSITION_LOST,
+                (Phase::Switched, true) if state.cursor.is_none() => POSITION_LOST,
                 (Phase::Switched, false) => {
+                    all.extend(state.cursor.is_none().then(|| POSITION_LOST.to_owned()));
                     "neither side takes writes; run `holdfast move switch` or `holdfast move back`"
                 }
                 (Phase::Opening | Phase::Closing, _) => return Ok(all),

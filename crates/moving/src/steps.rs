@@ -100,7 +100,11 @@ impl Move {
             let realm = self.get_realm().await?;
             let is_switched = realm::is_of(&realm, &state) && realm::is_switched(&realm);
             match (state.phase, abandon) {
-                (Phase::Mirroring, true) if !is_switched => {}
+                (Phase::Mirroring, true) if !is_switched => {
+                    if Box::pin(self.may_have_missed_return(&db, &state, &realm)).await? {
+                        return Err(refusal(realm::MISSED_RETURN, "start `holdfast move run` first"));
+                    }
+                }
                 // An earlier attempt has ended the mirror.
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {

@@ -93,17 +93,21 @@ async fn a_standby_that_missed_a_switch_and_the_return_lifts_no_ban() {
     site.sql("DELETE FROM users WHERE id > 5");
     site.expect("check", 0, "").await;
     site.set_up().await;
-    let _run = site.spawn("run");
+    let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     let mut standby = site.postgres.standby();
     standby.stop();
     site.expect("switch", 0, "").await;
     site.holdfast("account restrict 3 banned", 0, "").await;
     site.expect("back", 0, "").await;
+    drop(run);
     site.postgres.fail_over(standby).await;
+    site.expect("finish --abandon", 4, "may have missed").await;
+    let _run = site.spawn("run");
     site.until("SELECT phase = 'switched' FROM holdfast_move.state")
         .await;
     assert!(!site.source_takes_writes());
+    site.expect("status", 0, "neither side takes writes").await;
     site.expect("back", 4, "lost its place").await;
     site.expect("verify --repair", 0, "").await;
     site.expect("back", 0, "").await;
