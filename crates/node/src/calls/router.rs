@@ -12,6 +12,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_markers::reached;
 use holdfast_metrics::handle;
 use holdfast_types::{Feature, NodeId};
@@ -185,14 +187,18 @@ async fn forward<M: Mutation>(
     let answer = ask(shard, leader, message, call)?;
     reached!("router.forwarded");
     let result = answer.await;
-    match &result {
-        Ok(_) => handle!(counter FORWARDED_TOTAL, "outcome" => "OK").increment(1),
-        Err(failure) => {
+    count_forwarded(result.as_ref().err());
+    result
+}
+
+fn count_forwarded(failure: Option<&Failure>) {
+    match failure {
+        None => handle!(counter FORWARDED_TOTAL, "outcome" => "OK").increment(1),
+        Some(failure) => {
             let reason = holdfast_wire::status::reason_name(failure.reason());
             metrics::counter!(FORWARDED_TOTAL, "outcome" => reason).increment(1);
         }
     }
-    result
 }
 
 /// Sends a request to the leader. Fails if the leader cannot be asked. Otherwise, the result is the
@@ -203,6 +209,24 @@ pub(crate) fn ask<M: Forwardable>(
     message: &M,
     call: &Call,
 ) -> Result<impl Future<Output = Result<M::Response, Failure>> + Send, Failure> {
+    let answer = send(shard, leader, M::NAME, message.encode_to_vec(), call)?;
+    Ok(async move { M::Response::decode(answer.await?).map_err(|error| unreadable(&error, leader, call)) })
+}
+
+fn unreadable(error: &prost::DecodeError, leader: NodeId, call: &Call) -> Failure {
+    let trace_id = &call.trace.trace_id;
+    tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
+    Problem::outcome_unknown().into()
+}
+
+/// The part of [`ask`] that is compiled once for all methods.
+fn send(
+    shard: &Shard,
+    leader: NodeId,
+    method: &str,
+    request: Vec<u8>,
+    call: &Call,
+) -> Result<BoxFuture<'static, Result<Bytes, Failure>>, Failure> {
     let address = shard.group.with_member(leader, |member| member.peer.clone());
     let Some(address) = address else {
         return Err(Failure::no_leader(format!(
@@ -217,25 +241,21 @@ pub(crate) fn ask<M: Forwardable>(
     let mut client = shard.node.peers.client(&address)?;
     let mut request = tonic::Request::new(ForwardRequest {
         header: Some(shard.header(leader)),
-        method: M::NAME.to_owned(),
-        request: message.encode_to_vec().into(),
+        method: method.to_owned(),
+        request: request.into(),
         caller: call.caller.as_str().to_owned(),
         caller_certificate: call.serial_number(),
         deadline_ms: u32::try_from(budget.as_millis()).unwrap_or(u32::MAX),
         trace_parent: call.trace.to_next_node(span_id),
     });
     request.set_timeout(budget);
-    let trace_id = &call.trace.trace_id;
-    Ok(async move {
+    Ok(Box::pin(async move {
         match tokio::time::timeout(budget, client.forward(request)).await {
             Err(_) => Err(Problem::outcome_unknown().into()),
             Ok(Err(status)) => Err(said_by_leader(status)),
-            Ok(Ok(reply)) => M::Response::decode(reply.into_inner().response).map_err(|error| {
-                tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
-                Problem::outcome_unknown().into()
-            }),
+            Ok(Ok(reply)) => Ok(reply.into_inner().response),
         }
-    })
+    }))
 }
 
 fn said_by_leader(status: tonic::Status) -> Failure {

@@ -12,6 +12,7 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::handlers::handlers;
 use super::{Service, batch, list, search};
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -25,88 +26,31 @@ pub(super) const ANSWER_BYTES: usize = 3 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl AccountService for Service {
-    async fn create_account(
-        &self,
-        request: Request<v1::CreateAccountRequest>,
-    ) -> Result<Response<v1::CreateAccountResponse>, Status> {
-        self.mutate(request, mutations::create_account).await
-    }
-
-    async fn update_account(
-        &self,
-        request: Request<v1::UpdateAccountRequest>,
-    ) -> Result<Response<v1::UpdateAccountResponse>, Status> {
-        self.mutate(request, mutations::update_account).await
-    }
-
-    async fn change_identifiers(
-        &self,
-        request: Request<v1::ChangeIdentifiersRequest>,
-    ) -> Result<Response<v1::ChangeIdentifiersResponse>, Status> {
-        self.mutate(request, mutations::change_identifiers).await
-    }
-
-    async fn delete_account(
-        &self,
-        request: Request<v1::DeleteAccountRequest>,
-    ) -> Result<Response<v1::DeleteAccountResponse>, Status> {
-        self.mutate(request, mutations::delete_account).await
-    }
-
-    async fn undelete_account(
-        &self,
-        request: Request<v1::UndeleteAccountRequest>,
-    ) -> Result<Response<v1::UndeleteAccountResponse>, Status> {
-        self.mutate(request, mutations::undelete_account).await
-    }
-
-    async fn batch_change_accounts(
-        &self,
-        request: Request<v1::BatchChangeAccountsRequest>,
-    ) -> Result<Response<v1::BatchChangeAccountsResponse>, Status> {
-        self.mutate(request, batches::changes).await
+    handlers! {
+        mutate create_account(CreateAccountRequest), mutations::create_account;
+        mutate update_account(UpdateAccountRequest), mutations::update_account;
+        mutate change_identifiers(ChangeIdentifiersRequest), mutations::change_identifiers;
+        mutate delete_account(DeleteAccountRequest), mutations::delete_account;
+        mutate undelete_account(UndeleteAccountRequest), mutations::undelete_account;
+        mutate batch_change_accounts(BatchChangeAccountsRequest), batches::changes;
+        read lookup_account(LookupAccountRequest);
+        read batch_lookup_accounts(BatchLookupAccountsRequest);
+        read list_accounts(ListAccountsRequest);
+        read search_accounts(SearchAccountsRequest);
     }
 
     async fn get_account(
         &self,
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<Served<v1::GetAccountResponse>>, Status> {
-        Ok(self.read_encoded(request).await?.map(Encoded::served))
+        self.read_as(request, Encoded::served).await
     }
 
     async fn batch_get_accounts(
         &self,
         request: Request<v1::BatchGetAccountsRequest>,
     ) -> Result<Response<Served<v1::BatchGetAccountsResponse>>, Status> {
-        Ok(self.read_encoded(request).await?.map(Encoded::served))
-    }
-
-    async fn lookup_account(
-        &self,
-        request: Request<v1::LookupAccountRequest>,
-    ) -> Result<Response<v1::LookupAccountResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn batch_lookup_accounts(
-        &self,
-        request: Request<v1::BatchLookupAccountsRequest>,
-    ) -> Result<Response<v1::BatchLookupAccountsResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn list_accounts(
-        &self,
-        request: Request<v1::ListAccountsRequest>,
-    ) -> Result<Response<v1::ListAccountsResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn search_accounts(
-        &self,
-        request: Request<v1::SearchAccountsRequest>,
-    ) -> Result<Response<v1::SearchAccountsResponse>, Status> {
-        self.read(request).await
+        self.read_as(request, Encoded::served).await
     }
 
     type ImportAccountsStream = import::Answers;

@@ -5,6 +5,7 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::change_service_server::ChangeService;
 use tonic::{Request, Response, Status};
 
+use super::handlers::handlers;
 use super::{Service, history};
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -14,6 +15,10 @@ use crate::streams::watch;
 
 #[tonic::async_trait]
 impl ChangeService for Service {
+    handlers! {
+        read list_account_changes(ListAccountChangesRequest);
+    }
+
     type WatchAccountsStream = watch::Answers;
 
     async fn watch_accounts(
@@ -24,13 +29,6 @@ impl ChangeService for Service {
             watch::start(&self.streams, changes::watch_accounts(message)?, &call, permit).await
         })
         .await
-    }
-
-    async fn list_account_changes(
-        &self,
-        request: Request<v1::ListAccountChangesRequest>,
-    ) -> Result<Response<v1::ListAccountChangesResponse>, Status> {
-        self.read(request).await
     }
 }
 

@@ -11,6 +11,7 @@ use holdfast_wire::v1::cluster_service_server::ClusterService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
+use super::handlers::handlers;
 use crate::base::lifecycle::Phase;
 use crate::calls::call::Call;
 use crate::members::founding;
@@ -26,6 +27,18 @@ const LEAVE: Duration = Duration::from_secs(5);
 
 #[tonic::async_trait]
 impl ClusterService for Service {
+    handlers! {
+        mutate add_learner(AddLearnerRequest), members::add_learner;
+        mutate promote_member(PromoteMemberRequest), members::promote_member;
+        mutate remove_member(RemoveMemberRequest), members::remove_member;
+        mutate replace_member(ReplaceMemberRequest), members::replace_member;
+        mutate set_member_addresses(SetMemberAddressesRequest), members::set_member_addresses;
+        mutate transfer_leadership(TransferLeadershipRequest), members::transfer_leadership;
+        mutate confirm_time(ConfirmTimeRequest), members::confirm_time;
+        mutate finalize_upgrade(FinalizeUpgradeRequest), members::finalize_upgrade;
+        mutate record_backup(RecordBackupRequest), members::record_backup;
+    }
+
     async fn get_status(
         &self,
         request: Request<v1::GetStatusRequest>,
@@ -60,48 +73,6 @@ impl ClusterService for Service {
         .await
     }
 
-    async fn add_learner(
-        &self,
-        request: Request<v1::AddLearnerRequest>,
-    ) -> Result<Response<v1::AddLearnerResponse>, Status> {
-        self.mutate(request, members::add_learner).await
-    }
-
-    async fn promote_member(
-        &self,
-        request: Request<v1::PromoteMemberRequest>,
-    ) -> Result<Response<v1::PromoteMemberResponse>, Status> {
-        self.mutate(request, members::promote_member).await
-    }
-
-    async fn remove_member(
-        &self,
-        request: Request<v1::RemoveMemberRequest>,
-    ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        self.mutate(request, members::remove_member).await
-    }
-
-    async fn replace_member(
-        &self,
-        request: Request<v1::ReplaceMemberRequest>,
-    ) -> Result<Response<v1::ReplaceMemberResponse>, Status> {
-        self.mutate(request, members::replace_member).await
-    }
-
-    async fn set_member_addresses(
-        &self,
-        request: Request<v1::SetMemberAddressesRequest>,
-    ) -> Result<Response<v1::SetMemberAddressesResponse>, Status> {
-        self.mutate(request, members::set_member_addresses).await
-    }
-
-    async fn transfer_leadership(
-        &self,
-        request: Request<v1::TransferLeadershipRequest>,
-    ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
-        self.mutate(request, members::transfer_leadership).await
-    }
-
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
         self.call(request, async |message, call: Call, _permit| {
             let (undo, actor) = members::drain(message)?;
@@ -132,20 +103,6 @@ impl ClusterService for Service {
             })
         })
         .await
-    }
-
-    async fn confirm_time(
-        &self,
-        request: Request<v1::ConfirmTimeRequest>,
-    ) -> Result<Response<v1::ConfirmTimeResponse>, Status> {
-        self.mutate(request, members::confirm_time).await
-    }
-
-    async fn finalize_upgrade(
-        &self,
-        request: Request<v1::FinalizeUpgradeRequest>,
-    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        self.mutate(request, members::finalize_upgrade).await
     }
 
     async fn trigger_snapshot(
@@ -209,13 +166,6 @@ impl ClusterService for Service {
             Ok(v1::SetLogLevelResponse { level: log_level })
         })
         .await
-    }
-
-    async fn record_backup(
-        &self,
-        request: Request<v1::RecordBackupRequest>,
-    ) -> Result<Response<v1::RecordBackupResponse>, Status> {
-        self.mutate(request, members::record_backup).await
     }
 
     type ExportStateStream = state_export::Answers;

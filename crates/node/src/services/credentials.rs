@@ -13,6 +13,7 @@ use holdfast_wire::v1::credential_service_server::CredentialService;
 use holdfast_wire::{convert, v1};
 use tonic::{Request, Response, Status};
 
+use super::handlers::handlers;
 use super::{Service, login_rows};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
@@ -26,32 +27,13 @@ use crate::write::Done;
 
 #[tonic::async_trait]
 impl CredentialService for Service {
-    async fn add_credential(
-        &self,
-        request: Request<v1::AddCredentialRequest>,
-    ) -> Result<Response<v1::AddCredentialResponse>, Status> {
-        self.mutate(request, messages::add_credential).await
-    }
-
-    async fn replace_credential(
-        &self,
-        request: Request<v1::ReplaceCredentialRequest>,
-    ) -> Result<Response<v1::ReplaceCredentialResponse>, Status> {
-        self.mutate(request, messages::replace_credential).await
-    }
-
-    async fn revoke_credential(
-        &self,
-        request: Request<v1::RevokeCredentialRequest>,
-    ) -> Result<Response<v1::RevokeCredentialResponse>, Status> {
-        self.mutate(request, messages::revoke_credential).await
-    }
-
-    async fn list_credentials(
-        &self,
-        request: Request<v1::ListCredentialsRequest>,
-    ) -> Result<Response<v1::ListCredentialsResponse>, Status> {
-        self.read(request).await
+    handlers! {
+        mutate add_credential(AddCredentialRequest), messages::add_credential;
+        mutate replace_credential(ReplaceCredentialRequest), messages::replace_credential;
+        mutate revoke_credential(RevokeCredentialRequest), messages::revoke_credential;
+        read list_credentials(ListCredentialsRequest);
+        mutate record_login(RecordLoginRequest), messages::record_login;
+        mutate complete_login(CompleteLoginRequest), messages::complete_login;
     }
 
     async fn get_login_record(
@@ -73,20 +55,6 @@ impl CredentialService for Service {
             },
         )
         .await
-    }
-
-    async fn record_login(
-        &self,
-        request: Request<v1::RecordLoginRequest>,
-    ) -> Result<Response<v1::RecordLoginResponse>, Status> {
-        self.mutate(request, messages::record_login).await
-    }
-
-    async fn complete_login(
-        &self,
-        request: Request<v1::CompleteLoginRequest>,
-    ) -> Result<Response<v1::CompleteLoginResponse>, Status> {
-        self.mutate(request, messages::complete_login).await
     }
 }
 

@@ -10,9 +10,9 @@ use holdfast_wire::convert::{accounts as account_messages, identifiers as messag
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use holdfast_wire::v1::identifier_service_server::IdentifierService;
-use tonic::{Request, Response, Status};
 
 use super::Service;
+use super::handlers::handlers;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -23,34 +23,12 @@ use crate::calls::router::Mutation;
 use crate::shard::realms;
 use crate::shard::rows::fresh_rows;
 
-#[tonic::async_trait]
 impl IdentifierService for Service {
-    async fn check_identifier(
-        &self,
-        request: Request<v1::CheckIdentifierRequest>,
-    ) -> Result<Response<v1::CheckIdentifierResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn release_identifier(
-        &self,
-        request: Request<v1::ReleaseIdentifierRequest>,
-    ) -> Result<Response<v1::ReleaseIdentifierResponse>, Status> {
-        self.mutate(request, messages::release_identifier).await
-    }
-
-    async fn create_verification_code(
-        &self,
-        request: Request<v1::CreateVerificationCodeRequest>,
-    ) -> Result<Response<v1::CreateVerificationCodeResponse>, Status> {
-        self.mutate(request, messages::create_verification_code).await
-    }
-
-    async fn redeem_verification_code(
-        &self,
-        request: Request<v1::RedeemVerificationCodeRequest>,
-    ) -> Result<Response<v1::RedeemVerificationCodeResponse>, Status> {
-        self.mutate(request, messages::redeem_verification_code).await
+    handlers! {
+        read check_identifier(CheckIdentifierRequest);
+        mutate release_identifier(ReleaseIdentifierRequest), messages::release_identifier;
+        mutate create_verification_code(CreateVerificationCodeRequest), messages::create_verification_code;
+        mutate redeem_verification_code(RedeemVerificationCodeRequest), messages::redeem_verification_code;
     }
 }
 

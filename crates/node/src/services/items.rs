@@ -11,11 +11,11 @@ use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
 use holdfast_wire::v1;
 use holdfast_wire::v1::item_service_server::ItemService;
 use prost::Message;
-use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::account::ANSWER_BYTES;
 use super::batch::all_results;
+use super::handlers::handlers;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -24,90 +24,20 @@ use crate::calls::mutations::{carry_out, carry_out_all, requests_of};
 use crate::calls::router::Mutation;
 use crate::write::Done;
 
-#[tonic::async_trait]
 impl ItemService for Service {
-    async fn get_item(
-        &self,
-        request: Request<v1::GetItemRequest>,
-    ) -> Result<Response<v1::GetItemResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn lookup_item(
-        &self,
-        request: Request<v1::LookupItemRequest>,
-    ) -> Result<Response<v1::LookupItemResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn batch_get_items(
-        &self,
-        request: Request<v1::BatchGetItemsRequest>,
-    ) -> Result<Response<v1::BatchGetItemsResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn list_items(
-        &self,
-        request: Request<v1::ListItemsRequest>,
-    ) -> Result<Response<v1::ListItemsResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn put_item(
-        &self,
-        request: Request<v1::PutItemRequest>,
-    ) -> Result<Response<v1::PutItemResponse>, Status> {
-        self.mutate(request, transactions::put_item).await
-    }
-
-    async fn update_item(
-        &self,
-        request: Request<v1::UpdateItemRequest>,
-    ) -> Result<Response<v1::UpdateItemResponse>, Status> {
-        self.mutate(request, transactions::update_item).await
-    }
-
-    async fn delete_item(
-        &self,
-        request: Request<v1::DeleteItemRequest>,
-    ) -> Result<Response<v1::DeleteItemResponse>, Status> {
-        self.mutate(request, transactions::delete_item).await
-    }
-
-    async fn take_item(
-        &self,
-        request: Request<v1::TakeItemRequest>,
-    ) -> Result<Response<v1::TakeItemResponse>, Status> {
-        self.mutate(request, transactions::take_item).await
-    }
-
-    async fn increment_item(
-        &self,
-        request: Request<v1::IncrementItemRequest>,
-    ) -> Result<Response<v1::IncrementItemResponse>, Status> {
-        self.mutate(request, transactions::increment_item).await
-    }
-
-    async fn delete_collection(
-        &self,
-        request: Request<v1::DeleteCollectionRequest>,
-    ) -> Result<Response<v1::DeleteCollectionResponse>, Status> {
-        self.mutate(request, transactions::delete_collection).await
-    }
-
-    async fn transact(
-        &self,
-        request: Request<v1::TransactRequest>,
-    ) -> Result<Response<v1::TransactResponse>, Status> {
-        self.mutate(request, transactions::transact).await
-    }
-
-    async fn batch_transact(
-        &self,
-        request: Request<v1::BatchTransactRequest>,
-    ) -> Result<Response<v1::BatchTransactResponse>, Status> {
-        self.mutate(request, transactions::batch_transact).await
+    handlers! {
+        read get_item(GetItemRequest);
+        read lookup_item(LookupItemRequest);
+        read batch_get_items(BatchGetItemsRequest);
+        read list_items(ListItemsRequest);
+        mutate put_item(PutItemRequest), transactions::put_item;
+        mutate update_item(UpdateItemRequest), transactions::update_item;
+        mutate delete_item(DeleteItemRequest), transactions::delete_item;
+        mutate take_item(TakeItemRequest), transactions::take_item;
+        mutate increment_item(IncrementItemRequest), transactions::increment_item;
+        mutate delete_collection(DeleteCollectionRequest), transactions::delete_collection;
+        mutate transact(TransactRequest), transactions::transact;
+        mutate batch_transact(BatchTransactRequest), transactions::batch_transact;
     }
 }
 

@@ -7,71 +7,25 @@ use holdfast_wire::convert::{accounts, lifecycle as messages};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use holdfast_wire::v1::lifecycle_service_server::LifecycleService;
-use tonic::{Request, Response, Status};
 
 use super::Service;
+use super::handlers::handlers;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
 use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::shard::rows::fresh_rows;
 
-#[tonic::async_trait]
 impl LifecycleService for Service {
-    async fn add_restriction(
-        &self,
-        request: Request<v1::AddRestrictionRequest>,
-    ) -> Result<Response<v1::AddRestrictionResponse>, Status> {
-        self.mutate(request, messages::add_restriction).await
-    }
-
-    async fn remove_restriction(
-        &self,
-        request: Request<v1::RemoveRestrictionRequest>,
-    ) -> Result<Response<v1::RemoveRestrictionResponse>, Status> {
-        self.mutate(request, messages::remove_restriction).await
-    }
-
-    async fn place_legal_hold(
-        &self,
-        request: Request<v1::PlaceLegalHoldRequest>,
-    ) -> Result<Response<v1::PlaceLegalHoldResponse>, Status> {
-        self.mutate(request, messages::place_legal_hold).await
-    }
-
-    async fn get_held_account(
-        &self,
-        request: Request<v1::GetHeldAccountRequest>,
-    ) -> Result<Response<v1::GetHeldAccountResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn lift_legal_hold(
-        &self,
-        request: Request<v1::LiftLegalHoldRequest>,
-    ) -> Result<Response<v1::LiftLegalHoldResponse>, Status> {
-        self.mutate(request, messages::lift_legal_hold).await
-    }
-
-    async fn purge_account(
-        &self,
-        request: Request<v1::PurgeAccountRequest>,
-    ) -> Result<Response<v1::PurgeAccountResponse>, Status> {
-        self.mutate(request, messages::purge_account).await
-    }
-
-    async fn merge_accounts(
-        &self,
-        request: Request<v1::MergeAccountsRequest>,
-    ) -> Result<Response<v1::MergeAccountsResponse>, Status> {
-        self.mutate(request, messages::merge_accounts).await
-    }
-
-    async fn undo_merge(
-        &self,
-        request: Request<v1::UndoMergeRequest>,
-    ) -> Result<Response<v1::UndoMergeResponse>, Status> {
-        self.mutate(request, messages::undo_merge).await
+    handlers! {
+        mutate add_restriction(AddRestrictionRequest), messages::add_restriction;
+        mutate remove_restriction(RemoveRestrictionRequest), messages::remove_restriction;
+        mutate place_legal_hold(PlaceLegalHoldRequest), messages::place_legal_hold;
+        read get_held_account(GetHeldAccountRequest);
+        mutate lift_legal_hold(LiftLegalHoldRequest), messages::lift_legal_hold;
+        mutate purge_account(PurgeAccountRequest), messages::purge_account;
+        mutate merge_accounts(MergeAccountsRequest), messages::merge_accounts;
+        mutate undo_merge(UndoMergeRequest), messages::undo_merge;
     }
 }
 

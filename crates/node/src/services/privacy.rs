@@ -6,10 +6,17 @@ use holdfast_wire::v1::privacy_service_server::PrivacyService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
+use super::handlers::handlers;
 use crate::streams::personal_data;
 
 #[tonic::async_trait]
 impl PrivacyService for Service {
+    handlers! {
+        read list_consents(ListConsentsRequest);
+        read batch_get_purpose_keys(BatchGetPurposeKeysRequest);
+        read get_erasure_receipt(GetErasureReceiptRequest);
+    }
+
     type ExportPersonalDataStream = personal_data::Answers;
 
     async fn record_consent(
@@ -22,20 +29,6 @@ impl PrivacyService for Service {
         .await
     }
 
-    async fn list_consents(
-        &self,
-        request: Request<v1::ListConsentsRequest>,
-    ) -> Result<Response<v1::ListConsentsResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn batch_get_purpose_keys(
-        &self,
-        request: Request<v1::BatchGetPurposeKeysRequest>,
-    ) -> Result<Response<v1::BatchGetPurposeKeysResponse>, Status> {
-        self.read(request).await
-    }
-
     async fn export_personal_data(
         &self,
         request: Request<v1::ExportPersonalDataRequest>,
@@ -45,13 +38,6 @@ impl PrivacyService for Service {
             personal_data::start(&self.streams, about, &call, permit).await
         })
         .await
-    }
-
-    async fn get_erasure_receipt(
-        &self,
-        request: Request<v1::GetErasureReceiptRequest>,
-    ) -> Result<Response<v1::GetErasureReceiptResponse>, Status> {
-        self.read(request).await
     }
 
     async fn acknowledge_changes(

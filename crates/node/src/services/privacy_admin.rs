@@ -14,6 +14,7 @@ use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
+use super::handlers::handlers;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -28,6 +29,11 @@ use crate::write::feature_level;
 
 #[tonic::async_trait]
 impl PrivacyAdminService for Service {
+    handlers! {
+        read list_consumers(ListConsumersRequest);
+        read list_retention_effects(ListRetentionEffectsRequest);
+    }
+
     async fn get_privacy_status(
         &self,
         request: Request<v1::GetPrivacyStatusRequest>,
@@ -83,26 +89,12 @@ impl PrivacyAdminService for Service {
             .await
     }
 
-    async fn list_consumers(
-        &self,
-        request: Request<v1::ListConsumersRequest>,
-    ) -> Result<Response<v1::ListConsumersResponse>, Status> {
-        self.read(request).await
-    }
-
     async fn delete_consumer(
         &self,
         request: Request<v1::DeleteConsumerRequest>,
     ) -> Result<Response<v1::DeleteConsumerResponse>, Status> {
         self.mutate(request, |message| messages::delete_consumer(&message))
             .await
-    }
-
-    async fn list_retention_effects(
-        &self,
-        request: Request<v1::ListRetentionEffectsRequest>,
-    ) -> Result<Response<v1::ListRetentionEffectsResponse>, Status> {
-        self.read(request).await
     }
 }
 

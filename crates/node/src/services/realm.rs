@@ -13,6 +13,7 @@ use holdfast_wire::v1::realm_service_server::RealmService;
 use tonic::{Request, Response, Status};
 
 use super::Service;
+use super::handlers::handlers;
 use super::search::add_progress;
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
@@ -27,11 +28,12 @@ use crate::write::{features, unique_keys};
 
 #[tonic::async_trait]
 impl RealmService for Service {
-    async fn get_realm(
-        &self,
-        request: Request<v1::GetRealmRequest>,
-    ) -> Result<Response<v1::GetRealmResponse>, Status> {
-        self.read(request).await
+    handlers! {
+        read get_realm(GetRealmRequest);
+        read list_realms(ListRealmsRequest);
+        mutate delete_realm(DeleteRealmRequest), realm_life::delete_realm;
+        mutate undelete_realm(UndeleteRealmRequest), realm_life::undelete_realm;
+        mutate set_mirror(SetMirrorRequest), mirror::set_mirror;
     }
 
     async fn update_realm(
@@ -44,13 +46,6 @@ impl RealmService for Service {
         self.mutate(request, messages::update_realm).await
     }
 
-    async fn list_realms(
-        &self,
-        request: Request<v1::ListRealmsRequest>,
-    ) -> Result<Response<v1::ListRealmsResponse>, Status> {
-        self.read(request).await
-    }
-
     async fn create_realm(
         &self,
         mut request: Request<v1::CreateRealmRequest>,
@@ -58,27 +53,6 @@ impl RealmService for Service {
         let message = request.get_mut();
         messages::insist_on_unique_keys(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, realm_life::create_realm).await
-    }
-
-    async fn delete_realm(
-        &self,
-        request: Request<v1::DeleteRealmRequest>,
-    ) -> Result<Response<v1::DeleteRealmResponse>, Status> {
-        self.mutate(request, realm_life::delete_realm).await
-    }
-
-    async fn undelete_realm(
-        &self,
-        request: Request<v1::UndeleteRealmRequest>,
-    ) -> Result<Response<v1::UndeleteRealmResponse>, Status> {
-        self.mutate(request, realm_life::undelete_realm).await
-    }
-
-    async fn set_mirror(
-        &self,
-        request: Request<v1::SetMirrorRequest>,
-    ) -> Result<Response<v1::SetMirrorResponse>, Status> {
-        self.mutate(request, mirror::set_mirror).await
     }
 }
 

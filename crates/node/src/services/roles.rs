@@ -11,6 +11,7 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::access_service_server::AccessService;
 use tonic::{Request, Response, Status};
 
+use super::handlers::handlers;
 use super::{Service, audit_log};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
@@ -27,6 +28,14 @@ use crate::write::features;
 
 #[tonic::async_trait]
 impl AccessService for Service {
+    handlers! {
+        read get_access(GetAccessRequest);
+        mutate update_access(UpdateAccessRequest), messages::update_access;
+        mutate revoke_certificate(RevokeCertificateRequest), messages::revoke_certificate;
+        mutate stop_caller(StopCallerRequest), messages::stop_caller;
+        read list_audit_records(ListAuditRecordsRequest);
+    }
+
     async fn get_caller(
         &self,
         request: Request<v1::GetCallerRequest>,
@@ -56,41 +65,6 @@ impl AccessService for Service {
             })
         })
         .await
-    }
-
-    async fn get_access(
-        &self,
-        request: Request<v1::GetAccessRequest>,
-    ) -> Result<Response<v1::GetAccessResponse>, Status> {
-        self.read(request).await
-    }
-
-    async fn update_access(
-        &self,
-        request: Request<v1::UpdateAccessRequest>,
-    ) -> Result<Response<v1::UpdateAccessResponse>, Status> {
-        self.mutate(request, messages::update_access).await
-    }
-
-    async fn revoke_certificate(
-        &self,
-        request: Request<v1::RevokeCertificateRequest>,
-    ) -> Result<Response<v1::RevokeCertificateResponse>, Status> {
-        self.mutate(request, messages::revoke_certificate).await
-    }
-
-    async fn stop_caller(
-        &self,
-        request: Request<v1::StopCallerRequest>,
-    ) -> Result<Response<v1::StopCallerResponse>, Status> {
-        self.mutate(request, messages::stop_caller).await
-    }
-
-    async fn list_audit_records(
-        &self,
-        request: Request<v1::ListAuditRecordsRequest>,
-    ) -> Result<Response<v1::ListAuditRecordsResponse>, Status> {
-        self.read(request).await
     }
 }
 
