@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::founding::Founding;
 use crate::journal::{self, Entry};
+use crate::judge::Verdict;
 use crate::load::{Load, Position};
 use crate::spill::JOURNAL;
 use crate::workers::in_order;
@@ -204,27 +205,33 @@ impl Load<'_> {
 
     fn evaluate_all(&self, state: &Arc<Founding>, lines: Vec<Line>) -> Result<Vec<Entry>> {
         let realm = realm_in(&**state, state.realm, None)?;
-        let view = Arc::new(Touched {
-            state: state.clone(),
-            hashes: Mutex::default(),
-        });
-        lines
-            .into_iter()
-            .map(|line| self.evaluate(&view, &realm, line))
-            .collect()
+        let (mut entries, mut views, mut items) = (Vec::new(), Vec::new(), Vec::new());
+        for Line { index, item, note } in lines {
+            entries.push(Entry {
+                index,
+                note: note.into(),
+                item: item.as_ref().map(|item| item.encode_to_vec().into()),
+                ..Entry::default()
+            });
+            if let Some(item) = item {
+                let view = Arc::new(Touched {
+                    state: state.clone(),
+                    hashes: Mutex::new(Vec::from_iter(touch_of(&item.account_id))),
+                });
+                items.push((view.clone() as Arc<dyn View>, item));
+                views.push(view);
+            }
+        }
+        let decided = views.iter().zip(self.judge.decide_all(&realm, items)?);
+        let with_items = entries.iter_mut().filter(|entry| entry.item.is_some());
+        for (entry, (view, verdict)) in with_items.zip(decided) {
+            self.spill_line(entry, view, verdict)?;
+        }
+        Ok(entries)
     }
 
-    fn evaluate(&self, view: &Arc<Touched>, realm: &Arc<Versioned<Realm>>, line: Line) -> Result<Entry> {
-        let Line { index, item, note } = line;
-        let mut entry = Entry {
-            index,
-            note: note.into(),
-            ..Entry::default()
-        };
-        let Some(item) = item else { return Ok(entry) };
-        entry.item = Some(item.encode_to_vec().into());
-        view.hashes.lock().extend(touch_of(&item.account_id));
-        let verdict = self.judge.decide(view.clone(), realm, item)?;
+    fn spill_line(&self, entry: &mut Entry, view: &Touched, verdict: Verdict) -> Result<()> {
+        let index = entry.index;
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
@@ -232,7 +239,7 @@ impl Load<'_> {
         }
         // All lines share these rows, such as the ledger's last number. So this one is deferred.
         if verdict.writes.iter().any(|write| write.row().0 == Family::Meta) {
-            return Ok(entry);
+            return Ok(());
         }
         for write in &verdict.writes {
             let (family, key) = write.row();
@@ -245,6 +252,6 @@ impl Load<'_> {
             }
         }
         entry.keep(verdict);
-        Ok(entry)
+        Ok(())
     }
 }

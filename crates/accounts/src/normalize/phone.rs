@@ -112,6 +112,10 @@ fn region(code: &str) -> Option<Region> {
 /// The number in E.164. `None` if it is not a valid number.
 fn read(dialled: &str, region: Option<Region>) -> Option<String> {
     let mut text = e164(dialled, region)?;
+    // The region is ignored after a `+`, so another round would give the same result.
+    if text == dialled {
+        return Some(text);
+    }
     for _ in 0..ROUNDS_MAX {
         let again = e164(&text, None)?;
         if again == text {
