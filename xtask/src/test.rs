@@ -80,10 +80,10 @@ const SIMULATED_PACKAGES: [&str; 3] = ["holdfast-sim", "holdfast-rpc", "holdfast
 const STORIES: [&str; 3] = ["--workspace", "--test", "stories"];
 
 /// What runs in the background if no step is named: the step with which it begins, its own steps,
-/// and its niceness. The build takes only the CPU time that the other steps leave. The simulations
-/// would then exceed their time limits, so they begin once the cores are free.
+/// and its niceness. The build and the seeds take only the CPU time that the other steps leave.
+/// The step `sim` would then exceed its time limits, so it begins once the cores are free.
 const IN_THE_BACKGROUND: [(&str, &[&str], u8); 2] =
-    [("pages", &["sim-build"], 19), ("tour", &["sim", "seeds"], 5)];
+    [("pages", &["sim-build", "seeds"], 19), ("tour", &["sim"], 5)];
 
 /// The result of a step.
 enum StepEnd {

@@ -22,6 +22,7 @@ pub mod judges;
 pub mod planted;
 pub mod report;
 pub mod runner;
+mod stopwatch;
 pub mod summary;
 
 #[cfg(madsim)]

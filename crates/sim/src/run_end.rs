@@ -15,6 +15,7 @@ use crate::history::History;
 use crate::judges::Violation;
 use crate::report;
 use crate::runner::Failure;
+use crate::stopwatch::Stopwatch;
 use crate::summary::Summary;
 use crate::workload::Recorder;
 use crate::{overheard, trace};
@@ -93,7 +94,10 @@ impl RunEnd {
         // This needs a thread of its own, because a simulation that hangs never yields the thread
         // that it runs on.
         std::thread::spawn(move || {
-            std::thread::sleep(patience);
+            let mut stopwatch = Stopwatch::start(std::process::id());
+            while stopwatch.read() < patience {
+                std::thread::sleep(Duration::from_millis(500));
+            }
             let message = format!("the run did not end within {} s of real time", patience.as_secs());
             let summary = run.cut_short(message);
             let history = run.recorder.history_if_free().unwrap_or_default();

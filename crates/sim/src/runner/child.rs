@@ -3,14 +3,15 @@
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::Failure;
 use crate::judges::Violation;
+use crate::stopwatch::Stopwatch;
 use crate::summary::Summary;
 
 /// A run that takes longer than this is considered hung, and reports what it was doing. Normal runs
-/// take seconds.
+/// take seconds. Waiting for a core does not count.
 pub const PATIENCE: Duration = Duration::from_secs(300);
 /// How long a hung run may take to write its report.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(30);
@@ -99,10 +100,10 @@ pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
         .map_err(|why| format!("cannot start a run: {why}"))?;
     let out = child.stdout.take().map(read_all);
     let err = child.stderr.take().map(read_all);
-    let began = Instant::now();
+    let mut stopwatch = Stopwatch::start(child.id());
     let mut ended = None;
     let mut memory_mib = 0;
-    while began.elapsed() < PATIENCE + REPORT_TIME_MAX && ended.is_none() {
+    while stopwatch.read() < PATIENCE + REPORT_TIME_MAX && ended.is_none() {
         ended = child
             .try_wait()
             .map_err(|why| format!("cannot wait for a run: {why}"))?;
@@ -110,7 +111,7 @@ pub fn run(what: &What<'_>, how: &How<'_>) -> Result<Summary, Failure> {
             // The memory use is read during the run, because it is not available after the process
             // has ended.
             memory_mib = most_memory_mib(&child.id().to_string()).unwrap_or(memory_mib);
-            std::thread::sleep(Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(50));
         }
     }
     if ended.is_none() {
