@@ -36,7 +36,7 @@
     <protobuf.oldest>3.25.0</protobuf.oldest>
     <!-- The first releases of protobuf 4 cannot run the generated code of protobuf 3. -->
     <protobuf.oldest4>4.28.0</protobuf.oldest4>
-    <!-- Tests are short, so they end sooner without the optimizing compiler. -->
+    <!-- Tests are short, so they end sooner without the optimizing compiler. So does Maven (.mvn). -->
     <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx1g</argLine>
   </properties>
 

@@ -30,7 +30,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         check: r#"
             python3 -m venv --clear "$CACHE"
             PATH="$CACHE/bin:$PATH"
-            pip install --quiet --disable-pip-version-check '.[dev]'
+            pip install --quiet --no-compile --disable-pip-version-check '.[dev]'
             ruff check --no-cache
             ruff format --check --no-cache
             mypy --cache-dir "$CACHE/mypy"

@@ -67,7 +67,9 @@ fn first_example(language: &str, tag: &str, file: PathBuf) -> PathBuf {
 fn python(packages: &Path, project: &Path) -> (Recipe, Vec<Library>) {
     run(Command::new("python3").args(["-m", "venv"]).arg(project)).unwrap();
     let python = Recipe::new(project.join("bin/python"));
-    let pip = python.clone().args(["-m", "pip", "install", "--quiet"]);
+    let pip = python
+        .clone()
+        .args(["-m", "pip", "install", "--quiet", "--no-compile"]);
     let sources = root().join("clients/python");
     let manifest = fs::read_to_string(sources.join("pyproject.toml")).unwrap();
     let needed = manifest

@@ -164,7 +164,7 @@ pub(crate) fn python_with(name: &str, wanted: &[&str]) -> Result<PathBuf, String
         run(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
         let mut pip = Command::new(folder.join("bin/python"));
         pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]);
-        run(pip.args(wanted)).map(drop)
+        run(pip.arg("--no-compile").args(wanted)).map(drop)
     })?;
     Ok(folder.join("bin/python"))
 }
