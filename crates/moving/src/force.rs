@@ -56,6 +56,9 @@ impl Move {
 
     /// Closes the realm `found`. In a restored cluster, it is as open as it was in the backup.
     async fn close(&self, db: &Client, state: &State, found: &str) -> Attempt<()> {
+        if state.target.is_none() {
+            self.require_no_other_realm(state).await?;
+        }
         let realm = match self.get_realm().await {
             Err(Trouble::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
@@ -69,6 +72,7 @@ impl Move {
             }
             realm => realm?,
         };
+        self.require_not_finished(state, &realm).await?;
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_of(&realm, state) {
             // First, because a repeated command cannot tell that a closed realm was open.

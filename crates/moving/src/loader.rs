@@ -102,21 +102,35 @@ impl Loader<'_> {
     pub async fn begin(&self, id: &str, confirm: &str) -> Result<(), Error> {
         self.of.check_confirmation(confirm)?;
         once(Box::pin(async {
-let state = self.state().await?;
-let is_unfinished = !state.is_copied && state.reading.is_some_and(|reading| reading.starts_with(LOAD));
-match state.target {
-Some(target) if target == self.target && is_unfinished => {}
-// A verification of either cluster would count for both.
-Some(target) if target == self.target => return Err(refusal(format!("{target} has been filled already"), "a new cluster needs a new cluster.id from `uuidgen`")),
-Some(target) if confirm.is_empty() => return Err(refusal(format!("this move goes to {target}"), "to give that cluster up, name the new realm with --confirm")),
-_ => {}
-}
-let sql = "UPDATE holdfast_move.state SET target = $1, reading = $2, readings = readings + 1, copied = 0,
-                       copied_through = NULL, copied_per_second = NULL, is_copied = false, verified_with = NULL,
-                       verify_time = NULL, complete_time = NULL, note = NULL";
-self.db.execute(sql, &[&self.target, &format!("{LOAD}{id}")]).await?;
-Ok(())
-})).await
+            let state = self.state().await?;
+            let is_unfinished =
+                !state.is_copied && state.reading.is_some_and(|reading| reading.starts_with(LOAD));
+            match state.target {
+                Some(target) if target == self.target && is_unfinished => {}
+                // A verification of either cluster would count for both.
+                Some(target) if target == self.target => {
+                    return Err(refusal(
+                        format!("{target} has been filled already"),
+                        "a new cluster needs a new cluster.id from `uuidgen`",
+                    ));
+                }
+                Some(target) if confirm.is_empty() => {
+                    return Err(refusal(
+                        format!("this move goes to {target}"),
+                        "to give that cluster up, name the new realm with --confirm",
+                    ));
+                }
+                _ => {}
+            }
+            let sql = "UPDATE holdfast_move.state SET target = $1, reading = $2, readings = readings + 1,
+                       copied = 0, copied_through = NULL, copied_per_second = NULL, is_copied = false,
+                       verified_with = NULL, verify_time = NULL, complete_time = NULL, note = NULL";
+            self.db
+                .execute(sql, &[&self.target, &format!("{LOAD}{id}")])
+                .await?;
+            Ok(())
+        }))
+        .await
     }
 
     /// Fails unless the queue has all changes since this load began.

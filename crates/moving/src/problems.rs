@@ -8,6 +8,7 @@ use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio::time::Instant;
 use tokio_postgres::Client;
+use tokio_postgres::types::ToSql;
 
 use crate::encoding::Encoding;
 use crate::importer::Results;
@@ -190,11 +191,21 @@ impl Open {
         settings: &Settings,
         found_by: Option<SystemTime>,
     ) -> Attempt<Self> {
+        let condition = format!("NOT {IS_ACCEPTED} AND (find_time > $2) IS NOT TRUE");
+        Open::select(db, &condition, &[&settings.accept, &found_by]).await
+    }
+
+    /// Those in which the account may be right, and the row wrong.
+    pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
+        Open::select(db, "NOT accepted AND kind = 'differs'", &[]).await
+    }
+
+    async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
         let sql = format!(
             "SELECT user_id, kind, detail, count(*) OVER () FROM holdfast_move.problems
-             WHERE NOT {IS_ACCEPTED} AND (find_time > $2) IS NOT TRUE ORDER BY user_id LIMIT $3"
+             WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}"
         );
-        let rows = db.query(&sql, &[&settings.accept, &found_by, &SHOWN_MAX]).await?;
+        let rows = db.query(&sql, values).await?;
         let first = rows.iter().map(|row| Problem {
             user_id: row.get(0),
             kind: row.get(1),

@@ -96,6 +96,7 @@ impl Move {
         if is_of(&realm, state) {
             return Ok(realm);
         }
+        self.require_not_finished(state, &realm).await?;
         Err(refusal(
             format!(
                 "{} is not the mirror of this move, {}",
@@ -106,8 +107,45 @@ impl Move {
         ))
     }
 
+    /// Fails if a move to this realm is finished. The source may be a standby that has missed that.
+    pub(crate) async fn require_not_finished(&self, state: &State, realm: &v1::Realm) -> Attempt<()> {
+        if realm.mirror.is_some() || !self.was_switched().await? {
+            return Ok(());
+        }
+        let (id, source) = (self.realm.trim_start_matches("realms/"), state.source_name());
+        Err(refusal(
+            format!(
+                "{} takes the writes, and is no longer the mirror of this move",
+                self.realm
+            ),
+            format!(
+                "if the source has missed the end of the move, run `holdfast realm mirror --source \
+                 {source} --switched --confirm {id}`, and then `run`, `verify --repair` and `finish`"
+            ),
+        ))
+    }
+
+    /// Fails if another realm of the cluster is the mirror of this move.
+    pub(crate) async fn require_no_other_realm(&self, state: &State) -> Attempt<()> {
+        let mut request = v1::ListRealmsRequest::default();
+        loop {
+            let page = self.client.list_realms(request.clone(), &self.call).await?;
+            let mut others = page.realms.iter().filter(|realm| realm.name != self.realm);
+            if let Some(own) = others.find(|realm| is_of(realm, state)) {
+                return Err(refusal(
+                    format!("this move goes to {}", own.name),
+                    "check --realm",
+                ));
+            }
+            if page.next_page_token.is_empty() {
+                return Ok(());
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
     /// Whether the source is a standby that may have missed both a switch and the return. Each of
-    /// them begins a generation. So does each start of `run`, but only a switch adds the consumer.
+    /// them begins a generation, but so does each start of `run`.
     pub(crate) async fn may_have_missed_return(
         &self,
         db: &Client,
@@ -120,6 +158,11 @@ impl Move {
         if !is_behind || !is_of(realm, state) || is_switched(realm) || !timeline::is_new(db).await? {
             return Ok(false);
         }
+        self.was_switched().await
+    }
+
+    /// Whether a move has ever tried to switch to this realm. Only that adds the consumer.
+    pub(crate) async fn was_switched(&self) -> Attempt<bool> {
         let request = v1::ListConsumersRequest {
             parent: self.realm.clone(),
             consistency: None,

@@ -277,13 +277,22 @@ impl Move {
                 "use a new realm, or name this one with --confirm",
             ));
         }
+        // A source without a target is older than any switch of this move, and must not undo it.
+        let closes = !is_own || state.target.is_some();
+        // Only the move's own realm can tell a standby that it has missed nothing.
+        if closes && timeline::is_new(db).await? {
+            Box::pin(self.require_not_finished(state, &realm)).await?;
+            return Err(crate::refusal(
+                format!("a standby has taken over, and {target} cannot tell whether it has missed a switch"),
+                "check --realm and the endpoints; if it has missed none, run `holdfast move back --force`",
+            ));
+        }
         realm::require_grace(&realm)?;
         self.session(db).await?.require_ids().await?;
         let forget = "UPDATE holdfast_move.state
                       SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
         db.batch_execute(forget).await?;
-        // A source without a target is older than any switch of this move, and must not undo it.
-        if !is_own || state.target.is_some() {
+        if closes {
             self.set_mirror(db, state, realm, false, confirm).await?;
         }
         db.execute("UPDATE holdfast_move.state SET target = $1", &[&target])

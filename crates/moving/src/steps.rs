@@ -11,9 +11,11 @@ use tokio_postgres::Client;
 use crate::session::{Lock, require_run};
 use crate::state::{HELD_UP, Phase, State};
 use crate::status::POSITION_LOST;
-use crate::{Attempt, Move, POLL, catalog, once, problems, realm, refusal};
+use crate::{Attempt, Move, POLL, catalog, once, problems, realm, refusal, timeline};
 
 const VERIFIES_FIRST: &str = "the verification is void, so all users are compared first";
+const MAY_BE_NEWER: &str = "the realm may have changes that the source lacks";
+const VERIFY_FIRST: &str = "start `holdfast move run`, and verify";
 
 impl Move {
     /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
@@ -99,12 +101,16 @@ impl Move {
             self.require_target(&state).await?;
             let realm = self.get_realm().await?;
             let is_switched = realm::is_of(&realm, &state) && realm::is_switched(&realm);
+            if state.phase != Phase::Switched && timeline::is_new(&db).await? {
+                Box::pin(self.require_not_finished(&state, &realm)).await?;
+                let why = "a standby has taken over, and may have missed a switch";
+                return Err(refusal(why, "start `holdfast move run` first"));
+            }
             match (state.phase, abandon) {
                 (Phase::Mirroring, true) if !is_switched => {
-                    if Box::pin(self.may_have_missed_return(&db, &state, &realm)).await? {
-                        return Err(refusal(realm::MISSED_RETURN, "start `holdfast move run` first"));
-                    }
+                    Box::pin(self.require_nothing_newer(&db, &state)).await?;
                 }
+                (Phase::Forced, true) => return Err(refusal(MAY_BE_NEWER, VERIFY_FIRST)),
                 // An earlier attempt has ended the mirror.
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
@@ -137,6 +143,14 @@ impl Move {
             Ok(())
         }))
         .await
+    }
+
+    /// Fails if the realm may be alone with a change, as after a forced return.
+    async fn require_nothing_newer(&self, db: &Client, state: &State) -> Attempt<()> {
+        if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
+            return Err(refusal(MAY_BE_NEWER, VERIFY_FIRST));
+        }
+        problems::Open::differences(db).await?.require_none()
     }
 
     /// Does the work of `run` until the source has all changes so far, since one may be an erasure.

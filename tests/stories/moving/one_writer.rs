@@ -5,20 +5,28 @@ use holdfast_tests::eventually;
 
 use super::site::Site;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_sides_never_take_writes() {
-    let Some(mut site) = Site::start("both_sides_never_take_writes", Cluster::single()).await else {
-        return;
-    };
+/// A shop with five users, after the setup.
+async fn small_shop(test: &str) -> Option<Site> {
+    let site = Site::start(test, Cluster::single()).await?;
     site.open_shop("pause_seconds_max = 120");
     site.sql("DELETE FROM users WHERE id > 5");
     site.expect("check", 0, "").await;
     site.set_up().await;
+    Some(site)
+}
 
-    // This standby has missed no switch, but only Holdfast can tell.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_sides_never_take_writes() {
+    let Some(mut site) = small_shop("both_sides_never_take_writes").await else {
+        return;
+    };
+
+    // This standby has missed no switch, but no realm can tell.
     let standby = site.postgres.standby();
     site.postgres.fail_over(standby).await;
+    site.expect("run", 4, "cannot tell").await;
     assert!(!site.source_takes_writes());
+    site.expect("back --force", 0, "").await;
     let run = site.spawn("run");
     eventually("the source takes writes", async || site.source_takes_writes()).await;
     site.expect("verify", 0, "").await;
@@ -55,14 +63,9 @@ async fn both_sides_never_take_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_does_not_repeat_a_forced_return() {
-    let Some(mut site) = Site::start("a_standby_does_not_repeat_a_forced_return", Cluster::single()).await
-    else {
+    let Some(mut site) = small_shop("a_standby_does_not_repeat_a_forced_return").await else {
         return;
     };
-    site.open_shop("pause_seconds_max = 120");
-    site.sql("DELETE FROM users WHERE id > 5");
-    site.expect("check", 0, "").await;
-    site.set_up().await;
     let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     drop(run);
@@ -86,13 +89,9 @@ async fn a_standby_does_not_repeat_a_forced_return() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_that_missed_a_switch_and_the_return_lifts_no_ban() {
     const TEST: &str = "a_standby_that_missed_a_switch_and_the_return_lifts_no_ban";
-    let Some(mut site) = Site::start(TEST, Cluster::single()).await else {
+    let Some(mut site) = small_shop(TEST).await else {
         return;
     };
-    site.open_shop("pause_seconds_max = 120");
-    site.sql("DELETE FROM users WHERE id > 5");
-    site.expect("check", 0, "").await;
-    site.set_up().await;
     let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     let mut standby = site.postgres.standby();
@@ -121,13 +120,9 @@ async fn a_standby_that_missed_a_switch_and_the_return_lifts_no_ban() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_may_be_newer() {
-    let Some(site) = Site::start("a_restored_cluster_may_be_newer", Cluster::single()).await else {
+    let Some(site) = small_shop("a_restored_cluster_may_be_newer").await else {
         return;
     };
-    site.open_shop("pause_seconds_max = 120");
-    site.sql("DELETE FROM users WHERE id > 5");
-    site.expect("check", 0, "").await;
-    site.set_up().await;
     let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.expect("switch", 0, "").await;
@@ -142,4 +137,71 @@ async fn a_restored_cluster_may_be_newer() {
     site.expect("verify", 7, "").await;
     site.expect("verify --repair", 0, "").await;
     assert_eq!(site.sql("SELECT count(*) FROM users WHERE id = 4"), "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_missed_the_whole_move_lifts_no_ban() {
+    let Some(mut site) = small_shop("a_standby_that_missed_the_whole_move_lifts_no_ban").await else {
+        return;
+    };
+    let mut standby = site.postgres.standby();
+    standby.stop();
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account restrict 3 banned", 0, "").await;
+    drop(run);
+    site.expect("finish", 0, "").await;
+    site.postgres.fail_over(standby).await;
+    let source = site.sql("SELECT move_id FROM holdfast_move.state");
+    let hint = format!("realm mirror --source postgres-{source} --switched --confirm default");
+    for step in [
+        "finish",
+        "finish --abandon",
+        "run",
+        "run --confirm default",
+        "back --force",
+    ] {
+        site.expect(step, 4, &hint).await;
+    }
+    site.holdfast(&hint, 0, "").await;
+    site.holdfast("realm create other", 0, "").await;
+    for (step, why) in [
+        ("finish --abandon", "may have missed"),
+        ("run", "cannot tell"),
+        ("back --force", "goes to realms/default"),
+    ] {
+        site.expect(&format!("{step} --realm other"), 4, why).await;
+    }
+    assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
+
+    let run = site.spawn("run");
+    site.expect("verify --repair", 0, "").await;
+    drop(run);
+    site.expect("finish", 0, "").await;
+    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "t");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ban_that_only_the_realm_has_is_not_abandoned() {
+    let Some(site) = small_shop("a_ban_that_only_the_realm_has_is_not_abandoned").await else {
+        return;
+    };
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    drop(run);
+    site.holdfast("account restrict 3 banned", 0, "").await;
+    site.expect("back --force", 0, "").await;
+    site.expect("finish --abandon", 4, "the source lacks").await;
+    let run = site.spawn("run");
+    site.until("SELECT phase = 'mirroring' FROM holdfast_move.state")
+        .await;
+    drop(run);
+    site.expect("finish --abandon", 4, "the source lacks").await;
+    let run = site.spawn("run");
+    site.expect("verify", 7, "").await;
+    drop(run);
+    site.expect("finish --abandon", 4, "user \"3\"").await;
+    site.expect("finish --abandon --accept 3", 0, "").await;
 }

@@ -85,7 +85,7 @@ enum Step {
         #[arg(long)]
         abandon: bool,
         /// Go on although the rows of these users differ from their accounts.
-        #[arg(long, value_name = "ID,…", value_delimiter = ',', conflicts_with = "abandon")]
+        #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         accept: Vec<String>,
     },
 }
