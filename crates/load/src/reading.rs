@@ -203,7 +203,16 @@ impl Load<'_> {
         }
     }
 
+    /// A view's page is longer than a file's batch, and all its plans would take much memory.
     fn evaluate_all(&self, state: &Arc<Founding>, lines: Vec<Line>) -> Result<Vec<Entry>> {
+        let (mut lines, mut entries) = (lines.into_iter(), Vec::new());
+        while lines.len() > 0 {
+            entries.extend(self.evaluate(state, lines.by_ref().take(self.order.limits.batch_lines))?);
+        }
+        Ok(entries)
+    }
+
+    fn evaluate(&self, state: &Arc<Founding>, lines: impl Iterator<Item = Line>) -> Result<Vec<Entry>> {
         let realm = realm_in(&**state, state.realm, None)?;
         let (mut entries, mut views, mut items) = (Vec::new(), Vec::new(), Vec::new());
         for Line { index, item, note } in lines {
