@@ -135,12 +135,8 @@ fn read(load: &Load<'_>, input: &Input, wanted: &Wanted, show: impl FnOnce(Colum
         );
         let batches = std::iter::from_fn(|| next_batch(&mut records, lines, &mut found, &digest).transpose());
         load.read(input.source.bytes(), batches, |batch| {
-            // One step at a time, as in `Judge::decide_all`.
-            let records: Vec<_> = batch
-                .into_iter()
-                .filter_map(|found| parser.parse(found))
-                .collect();
-            let lines = records.into_iter().map(|record| {
+            let records = batch.into_iter().filter_map(|found| parser.parse(found));
+            let lines = records.map(|record| {
                 let (pending, item) = wanted.convert(record, &parser, are_items)?;
                 let note = [&blocks::encode(&pending)[..], &pending.text].concat();
                 Ok(Line {

@@ -11,9 +11,7 @@ use holdfast_keys::Keyring;
 use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{RowView, encode_changes, keys, ledger};
-use holdfast_types::{
-    Caller, ClockDoubt, Millis, Payer, Realm, Refusal, Rejection, Secret, ShardId, Stamp, Usage,
-};
+use holdfast_types::{Caller, ClockDoubt, Millis, Payer, Realm, Refusal, Secret, ShardId, Stamp, Usage};
 use holdfast_wire::convert::import::{self, ImportOptions};
 use holdfast_wire::status::Problem;
 
@@ -43,10 +41,6 @@ pub(crate) struct Verdict {
     pub(crate) growth: Usage,
 }
 
-/// What an item has become so far, unless it is rejected.
-type Accepted<T> = std::result::Result<T, Rejection>;
-type Planned = (Request, RowView, Box<Plan>);
-
 pub(crate) struct Judge {
     pub(crate) options: ImportOptions,
     pub(crate) state: State,
@@ -71,52 +65,21 @@ impl Judge {
         realm: &Arc<Versioned<Realm>>,
         item: v1::ImportItem,
     ) -> Result<Verdict> {
-        self.verdict(item.index, self.plan(view, realm, self.request(realm, item))?)
-    }
-
-    /// Decides items that do not depend on each other. All take one step before any takes the
-    /// next, because the code of all steps together does not fit into the processor's caches.
-    pub(crate) fn decide_all(
-        &self,
-        realm: &Arc<Versioned<Realm>>,
-        items: Vec<(Arc<dyn View>, v1::ImportItem)>,
-    ) -> Result<Vec<Verdict>> {
-        let mut requests = Vec::with_capacity(items.len());
-        for (view, item) in items {
-            requests.push((item.index, view, self.request(realm, item)));
-        }
-        let mut plans = Vec::with_capacity(requests.len());
-        for (index, view, request) in requests {
-            plans.push((index, self.plan(view, realm, request)?));
-        }
-        plans
-            .into_iter()
-            .map(|(index, planned)| self.verdict(index, planned))
-            .collect()
-    }
-
-    fn request(&self, realm: &Versioned<Realm>, item: v1::ImportItem) -> Accepted<Request> {
-        let mutation = import::item(&self.options, self.options.import_id.birth(), item)?;
-        let mut request = mutation.into_request(&realm.value, Caller::new(CALLER));
+        let index = item.index;
+        let rejected = |why| Verdict {
+            result: import::rejected(index, &Problem::rejected(&why)),
+            ..Verdict::default()
+        };
+        let mut request = match import::item(&self.options, self.options.import_id.birth(), item) {
+            Ok(mutation) => mutation.into_request(&realm.value, Caller::new(CALLER)),
+            Err(why) => return Ok(rejected(why)),
+        };
         request.request_id = None;
         if let Some(secrets) = request.operation.secrets_mut()
             && !secrets.consents.decisions.is_empty()
         {
             secrets.key_seed = Some(Secret(rand::random()));
         }
-        Ok(request)
-    }
-
-    fn plan(
-        &self,
-        view: Arc<dyn View>,
-        realm: &Arc<Versioned<Realm>>,
-        request: Accepted<Request>,
-    ) -> Result<Accepted<Planned>> {
-        let request = match request {
-            Ok(request) => request,
-            Err(why) => return Ok(Err(why)),
-        };
         let rows = RowView::new(view, realm.clone())
             .opening(&self.ring)
             .for_a_plan(&self.state, 0)
@@ -131,26 +94,13 @@ impl Judge {
         let mut plan = match evaluate(&rows, &context, &request) {
             Ok(Evaluation::Propose(plan)) => plan,
             Ok(Evaluation::Replay(_)) => unreachable!("the request has no ID"),
-            Err(EvaluateError::Rejected(why)) => return Ok(Err(why)),
+            Err(EvaluateError::Rejected(why)) => return Ok(rejected(why)),
             Err(EvaluateError::View(error)) => return Err(error.into()),
             Err(EvaluateError::Inconsistent(what)) => return Err(Error::Damaged(what)),
         };
         plan.events.clear();
-        Ok(Ok((request, rows, plan)))
-    }
-
-    fn verdict(&self, index: u64, planned: Accepted<Planned>) -> Result<Verdict> {
-        let (request, rows, mut plan) = match planned {
-            Ok(planned) => planned,
-            Err(why) => {
-                return Ok(Verdict {
-                    result: import::rejected(index, &Problem::rejected(&why)),
-                    ..Verdict::default()
-                });
-            }
-        };
         let mut mutation = encode_changes(&rows, &plan)?;
-        let erasures = plan.erasures.iter().map(|one| (Some(rows.realm()), one));
+        let erasures = plan.erasures.iter().map(|one| (Some(&realm.value), one));
         mutation.extend(ledger::append(rows.stored(), erasures)?);
         keys::seal(&mut mutation.writes, self.key_id, &self.ring)?;
         Ok(Verdict {

@@ -64,7 +64,7 @@ impl Default for Limits {
             threads,
             sort_bytes: (448 << 20) / threads.clamp(4, Self::SORTERS_MAX),
             range_bytes: 32 << 20,
-            batch_lines: 64,
+            batch_lines: 256,
             round: Duration::from_secs(1),
         }
     }

@@ -20,7 +20,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::founding::Founding;
 use crate::journal::{self, Entry};
-use crate::judge::Verdict;
 use crate::load::{Load, Position};
 use crate::spill::JOURNAL;
 use crate::workers::in_order;
@@ -203,44 +202,29 @@ impl Load<'_> {
         }
     }
 
-    /// A view's page is longer than a file's batch, and all its plans would take much memory.
     fn evaluate_all(&self, state: &Arc<Founding>, lines: Vec<Line>) -> Result<Vec<Entry>> {
-        let (mut lines, mut entries) = (lines.into_iter(), Vec::new());
-        while lines.len() > 0 {
-            entries.extend(self.evaluate(state, lines.by_ref().take(self.order.limits.batch_lines))?);
-        }
-        Ok(entries)
-    }
-
-    fn evaluate(&self, state: &Arc<Founding>, lines: impl Iterator<Item = Line>) -> Result<Vec<Entry>> {
         let realm = realm_in(&**state, state.realm, None)?;
-        let (mut entries, mut views, mut items) = (Vec::new(), Vec::new(), Vec::new());
-        for Line { index, item, note } in lines {
-            entries.push(Entry {
-                index,
-                note: note.into(),
-                item: item.as_ref().map(|item| item.encode_to_vec().into()),
-                ..Entry::default()
-            });
-            if let Some(item) = item {
-                let view = Arc::new(Touched {
-                    state: state.clone(),
-                    hashes: Mutex::new(Vec::from_iter(touch_of(&item.account_id))),
-                });
-                items.push((view.clone() as Arc<dyn View>, item));
-                views.push(view);
-            }
-        }
-        let decided = views.iter().zip(self.judge.decide_all(&realm, items)?);
-        let with_items = entries.iter_mut().filter(|entry| entry.item.is_some());
-        for (entry, (view, verdict)) in with_items.zip(decided) {
-            self.spill_line(entry, view, verdict)?;
-        }
-        Ok(entries)
+        let view = Arc::new(Touched {
+            state: state.clone(),
+            hashes: Mutex::default(),
+        });
+        lines
+            .into_iter()
+            .map(|line| self.evaluate(&view, &realm, line))
+            .collect()
     }
 
-    fn spill_line(&self, entry: &mut Entry, view: &Touched, verdict: Verdict) -> Result<()> {
-        let index = entry.index;
+    fn evaluate(&self, view: &Arc<Touched>, realm: &Arc<Versioned<Realm>>, line: Line) -> Result<Entry> {
+        let Line { index, item, note } = line;
+        let mut entry = Entry {
+            index,
+            note: note.into(),
+            ..Entry::default()
+        };
+        let Some(item) = item else { return Ok(entry) };
+        entry.item = Some(item.encode_to_vec().into());
+        view.hashes.lock().extend(touch_of(&item.account_id));
+        let verdict = self.judge.decide(view.clone(), realm, item)?;
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
@@ -248,7 +232,7 @@ impl Load<'_> {
         }
         // All lines share these rows, such as the ledger's last number. So this one is deferred.
         if verdict.writes.iter().any(|write| write.row().0 == Family::Meta) {
-            return Ok(());
+            return Ok(entry);
         }
         for write in &verdict.writes {
             let (family, key) = write.row();
@@ -261,6 +245,6 @@ impl Load<'_> {
             }
         }
         entry.keep(verdict);
-        Ok(())
+        Ok(entry)
     }
 }
