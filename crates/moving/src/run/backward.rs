@@ -14,7 +14,7 @@ use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
 use holdfast_wire::convert::changes;
 
 use super::Inspection;
-use super::witness::Witness;
+use super::witness::{SILENCE_MAX, Witness};
 use crate::importer::Importer;
 use crate::problems::{self, Open};
 use crate::put_back::{self, PutBack};
@@ -25,9 +25,6 @@ use crate::{Attempt, POLL, told};
 
 /// How many messages of the feed share a transaction. Each has about 256 KiB at most.
 const MESSAGES_MAX: usize = 4;
-
-/// An idle feed has a message every five seconds. After this long, it may have connected again.
-const SILENCE_MAX: Duration = Duration::from_secs(6);
 
 /// Whether all accounts and all changes before `goal` are before `cursor`.
 pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {

@@ -12,7 +12,7 @@ use holdfast_formats::json::{account_id, kind_name, time_text};
 use tokio::time::Instant;
 
 use super::Inspection;
-use super::witness::Witness;
+use super::witness::{SILENCE_MAX, Witness};
 use crate::importer::Importer;
 use crate::problems::{self, COLLISION, Open, Problem};
 use crate::queue;
@@ -28,6 +28,8 @@ pub(super) struct Deletions(VecDeque<Instant>);
 struct Forward<'s> {
     session: &'s Session<'s>,
     writer: Importer<'s>,
+    /// When the writer last got results.
+    heard: Option<Instant>,
     comparer: Importer<'s>,
     deletions: &'s mut Deletions,
     /// The page that the next round stores.
@@ -47,6 +49,7 @@ impl Session<'_> {
             writer: Importer::new(self.of, Some(generation)),
             comparer: Importer::new(self.of, None),
             deletions,
+            heard: None,
             page: None,
             next_page_time: Instant::now(),
             began: Instant::now(),
@@ -184,11 +187,15 @@ impl Forward<'_> {
 
     /// Makes the accounts equal to these users, or stores why that is not possible.
     async fn store(&mut self, state: &State, users: &Users) -> Attempt<()> {
-        if !users.is_empty() {
+        // Not in each round, because a node slows the copy down while it has reads.
+        if !users.is_empty() && self.heard.is_none_or(|heard| heard.elapsed() > SILENCE_MAX) {
             self.session.check_witness(state).await?;
         }
         self.limit_deletions(users).await?;
         let mut results = self.writer.send(users).await?;
+        if !users.is_empty() {
+            self.heard = Some(Instant::now());
+        }
         // The holder of an identifier may have given it up later in this round.
         let mut collided = problems::of(users, &results);
         collided.retain(|problem| problem.kind == COLLISION);

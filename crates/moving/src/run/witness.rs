@@ -3,6 +3,8 @@
 //! The source notes the last change that both sides have had, the *witness*, which such a cluster
 //! may lack. After the switch, its new changes may also lie before the source's cursor.
 
+use std::time::Duration;
+
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_formats::json::{self, time_text};
@@ -13,6 +15,9 @@ use super::has_reached;
 use crate::Attempt;
 use crate::session::Session;
 use crate::state::State;
+
+/// An idle feed has a message every five seconds. After this long, it may have connected again.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(6);
 
 /// A change of an account.
 #[derive(PartialEq)]
