@@ -4,7 +4,7 @@
 //! users are then compared. That finds what the source cannot hold, and a return would remove.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::{StreamExt, stream};
 use holdfast_client::v1;

@@ -16,7 +16,7 @@ use crate::Attempt;
 use crate::session::Session;
 use crate::state::State;
 
-/// An idle feed has a message every five seconds. After this long, it may have connected again.
+/// After this long, a stream may have connected again. An idle feed has a message every 5 s.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(6);
 
 /// A change of an account.
