@@ -9,7 +9,7 @@ use tokio_postgres::Client;
 
 use crate::session::Lock;
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, once, realm, refusal, timeline};
+use crate::{Attempt, Move, once, problems, realm, refusal, timeline};
 
 /// What a forced return has left behind.
 #[derive(Debug, Serialize)]
@@ -33,18 +33,25 @@ impl Move {
             if state.phase == Phase::Opening {
                 Lock::Run.take(&db).await?;
             }
-            match self.target().await {
+            let found = match self.target().await {
                 Ok(found) => {
                     if state.target.as_ref().is_some_and(|target| *target != found) {
                         require_lost(&state, lost, &format!("the endpoints lead to {found}"))?;
                     }
-                    Box::pin(self.close(&db, &state, &found)).await?;
+                    Some(found)
                 }
-                Err(Trouble::Passing(why)) => require_lost(&state, lost, &why)?,
+                Err(Trouble::Passing(why)) => require_lost(&state, lost, &why).map(|()| None)?,
                 Err(lasting) => return Err(lasting),
-            }
+            };
             db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
                 .await?;
+            // A repeated command must not hold back what the source has written since.
+            if state.phase.has_fence() || timeline::is_new(&db).await? {
+                overwrite_nothing(&db).await?;
+            }
+            if let Some(found) = found {
+                Box::pin(self.close(&db, &state, &found)).await?;
+            }
             timeline::admit(&db).await?;
             self.enter(&db, state, Phase::Forced).await?;
             Ok(Forced {
@@ -79,6 +86,12 @@ impl Move {
             if is_open {
                 realm::retarget(db, found).await?;
             }
+            // A standby may have missed the copy too. Another one would undo all later changes.
+            if self.was_switched().await? {
+                let sql = "UPDATE holdfast_move.state SET target = $1, is_copied = true
+                           WHERE coalesce(target, $1) = $1";
+                db.execute(sql, &[&found]).await?;
+            }
             self.set_mirror(db, state, realm, false, "").await?;
         } else if is_open && state.target.as_deref() == Some(found) {
             return Err(refusal(
@@ -94,6 +107,14 @@ impl Move {
         }
         Ok(())
     }
+}
+
+/// Turns all waiting work of `run` into comparisons, so that `verify` names the newer accounts.
+async fn overwrite_nothing(db: &Client) -> Attempt<()> {
+    problems::hold(db).await?;
+    Ok(db
+        .batch_execute("UPDATE holdfast_move.queue SET compare_only = true")
+        .await?)
 }
 
 /// Fails unless `lost` names the move's cluster. Before the first `run`, any ID does.

@@ -84,15 +84,30 @@ pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
         .collect()
 }
 
+/// Stops trying the problems again, because that would overwrite accounts that may be newer than
+/// their rows. Such a *held* problem has an infinite `try_time`.
+pub(crate) async fn hold(db: &Client) -> Attempt<()> {
+    // No comparison shows whether the account of an unreadable row has changed.
+    let sql = "UPDATE holdfast_move.problems SET try_time = 'infinity', accepted = accepted AND kind <> $1";
+    db.execute(sql, &[&UNREADABLE]).await?;
+    Ok(())
+}
+
 /// Replaces the problems of these users. An acceptance holds while the problem stays the same.
-pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem]) -> Attempt<()> {
+///
+/// A problem that a comparison finds is [held](hold) until the account `is_written`. A collision is
+/// not, because it says that all else is equal.
+pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> Attempt<()> {
     if users.is_empty() {
         return Ok(());
     }
-    let sql = "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2))
-               INSERT INTO holdfast_move.problems AS p (user_id, kind, detail)
-               SELECT * FROM unnest($2::text[], $3::text[], $4::text[])
-               ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail, try_time = now(),
+    let sql =
+        "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2))
+               INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
+               SELECT *, CASE WHEN $5 OR kind = 'collision' THEN now() ELSE 'infinity' END
+               FROM unnest($2::text[], $3::text[], $4::text[]) found (user_id, kind, detail)
+               ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
+                   try_time = coalesce(nullif(excluded.try_time, 'infinity'), p.try_time),
                    accepted = p.accepted AND p.detail = excluded.detail";
     let all: Vec<&String> = users.keys().collect();
     let mut encoding = Encoding::default();
@@ -103,7 +118,8 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem]) -> A
         // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
         details.push(encoding.fit(db, &one.detail.replace('\0', " ")).await?);
     }
-    db.execute(sql, &[&all, &ids, &kinds, &details]).await?;
+    db.execute(sql, &[&all, &ids, &kinds, &details, &is_written])
+        .await?;
     Ok(())
 }
 
@@ -132,15 +148,16 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
 pub(crate) async fn retry(db: &Client) -> Attempt<()> {
     let sql = "INSERT INTO holdfast_move.queue (user_id)
                SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
-               AND NOT starts_with(detail, $1) ORDER BY try_time LIMIT 50";
+               AND NOT starts_with(detail, $1) AND try_time < 'infinity' ORDER BY try_time LIMIT 50";
     db.execute(sql, &[&VIEW_FAILS]).await?;
     Ok(())
 }
 
 /// Queues all collisions that are not accepted.
 pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
-    let sql = "INSERT INTO holdfast_move.queue (user_id)
-               SELECT user_id FROM holdfast_move.problems WHERE kind = 'collision' AND NOT accepted";
+    let sql = "INSERT INTO holdfast_move.queue (user_id, compare_only)
+               SELECT user_id, try_time = 'infinity' FROM holdfast_move.problems
+               WHERE kind = 'collision' AND NOT accepted";
     Ok(db.batch_execute(sql).await?)
 }
 
@@ -197,7 +214,12 @@ impl Open {
 
     /// Those in which the account may be right, and the row wrong.
     pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
-        Open::select(db, "NOT accepted AND kind = 'differs'", &[]).await
+        Open::select(
+            db,
+            "NOT accepted AND (kind = 'differs' OR try_time = 'infinity')",
+            &[],
+        )
+        .await
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {

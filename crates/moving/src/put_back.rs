@@ -82,9 +82,9 @@ impl PutBack {
                 .restrictions
                 .iter()
                 .any(|one| one.code == "source_unreadable");
-            if !is_repair
-                && (is_barred || unreadable.contains(&id) || has_more_credentials(&rows[&id], &secrets))
-            {
+            let lacks_some =
+                is_barred || unreadable.contains(&id) || has_more_credentials(&rows[&id], &secrets);
+            if lacks_some && !is_repair || is_barred && secrets.credentials.is_empty() {
                 change.fields.retain(|field| field != "credentials");
             }
             // Such a row may have a ban that the account never got.

@@ -120,7 +120,8 @@ impl Move {
             ),
             format!(
                 "if the source has missed the end of the move, run `holdfast realm mirror --source \
-                 {source} --switched --confirm {id}`, and then `run`, `verify --repair` and `finish`"
+                 {source} --switched --confirm {id}`, and then `run`, `verify --repair` and `finish`; \
+                 to keep the rows instead, follow it with `back --force`"
             ),
         ))
     }

@@ -337,7 +337,7 @@ impl Session<'_> {
                 Box::pin(self.name_holders(problem, &user.item)).await?;
             }
         }
-        problems::store(self.db, &users, &found).await
+        problems::store(self.db, &users, &found, false).await
     }
 
     /// Tells `verify` how this process reads the rows. A change voids the verification.

@@ -101,10 +101,12 @@ impl Move {
             self.require_target(&state).await?;
             let realm = self.get_realm().await?;
             let is_switched = realm::is_of(&realm, &state) && realm::is_switched(&realm);
-            if state.phase != Phase::Switched && timeline::is_new(&db).await? {
+            if timeline::is_new(&db).await? {
                 Box::pin(self.require_not_finished(&state, &realm)).await?;
-                let why = "a standby has taken over, and may have missed a switch";
-                return Err(refusal(why, "start `holdfast move run` first"));
+                if state.phase != Phase::Switched {
+                    let why = "a standby has taken over, and may have missed a switch";
+                    return Err(refusal(why, "start `holdfast move run` first"));
+                }
             }
             match (state.phase, abandon) {
                 (Phase::Mirroring, true) if !is_switched => {

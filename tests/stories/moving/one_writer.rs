@@ -176,6 +176,8 @@ async fn a_standby_that_missed_the_whole_move_lifts_no_ban() {
     assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
 
     let run = site.spawn("run");
+    site.until("SELECT phase = 'switched' FROM holdfast_move.state")
+        .await;
     site.expect("verify --repair", 0, "").await;
     drop(run);
     site.expect("finish", 0, "").await;
@@ -189,7 +191,10 @@ async fn a_ban_that_only_the_realm_has_is_not_abandoned() {
     };
     let run = site.spawn("run");
     site.expect("verify", 0, "").await;
-    site.expect("switch", 0, "").await;
+    // `run` tries a collision again and again.
+    site.sql("UPDATE users SET email = 'USER2@example.org' WHERE id = 3");
+    site.expect("verify", 7, "collision").await;
+    site.expect("switch --accept 3", 0, "").await;
     drop(run);
     site.holdfast("account restrict 3 banned", 0, "").await;
     site.expect("back --force", 0, "").await;
@@ -204,4 +209,47 @@ async fn a_ban_that_only_the_realm_has_is_not_abandoned() {
     drop(run);
     site.expect("finish --abandon", 4, "user \"3\"").await;
     site.expect("finish --abandon --accept 3", 0, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_standby_overwrites_nothing_after_a_forced_return() {
+    let Some(mut site) = small_shop("an_old_standby_overwrites_nothing_after_a_forced_return").await else {
+        return;
+    };
+    // The standby has yet to copy all users, and has this one in its queue.
+    site.sql("UPDATE users SET name = 'Queued' WHERE id = 3");
+    let mut standby = site.postgres.standby();
+    standby.stop();
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account restrict 3 banned", 0, "").await;
+    drop(run);
+    site.postgres.fail_over(standby).await;
+    site.expect("back --force", 0, "").await;
+    let _run = site.spawn("run");
+    site.expect("verify", 7, "restrictions").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_keeps_the_password_of_a_row_that_was_unreadable() {
+    let Some(mut site) = small_shop("a_repair_keeps_the_password_of_a_row_that_was_unreadable").await else {
+        return;
+    };
+    let hash = "SELECT password_hash FROM users WHERE id = 3";
+    let before = site.sql(hash);
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    let mut standby = site.postgres.standby();
+    standby.stop();
+    site.sql("UPDATE users SET email = 'no address' WHERE id = 3");
+    site.expect("verify", 7, "unreadable").await;
+    site.expect("switch --accept 3", 0, "").await;
+    drop(run);
+    site.postgres.fail_over(standby).await;
+    let _run = site.spawn("run");
+    site.until("SELECT phase = 'switched' FROM holdfast_move.state")
+        .await;
+    site.expect("verify --repair", 7, "credentials").await;
+    assert_eq!(site.sql(hash), before);
 }

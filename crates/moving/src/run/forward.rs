@@ -239,7 +239,7 @@ impl Forward<'_> {
                 Box::pin(self.session.free_passkeys(&user.item)).await?;
             }
         }
-        problems::store(self.session.db, users, &found).await
+        problems::store(self.session.db, users, &found, true).await
     }
 
     /// Stops before too many accounts are deleted. Absent users without an account do not count.

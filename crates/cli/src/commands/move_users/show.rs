@@ -110,7 +110,7 @@ fn problems(first: &[Problem], count: u64) -> String {
     let rows = first.iter().map(|one| {
         let advice = match one.kind.as_str() {
             "collision" => "change one of the two users",
-            "differs" => "find the cause, such as the view or put_back, then verify --repair or accept it",
+            "differs" => "find the cause, such as the view or put_back; repeat the change, verify --repair, or accept it",
             "unreadable" => {
                 "mend the row, the view or the mapping; the row keeps its own credentials and bans"
             }
