@@ -224,7 +224,9 @@ impl Open {
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
         let sql = format!(
-            "SELECT user_id, kind, detail, count(*) OVER () FROM holdfast_move.problems
+            "SELECT user_id, kind, detail || CASE WHEN kind = '{UNREADABLE}' AND try_time = 'infinity'
+                    THEN '; the account may be newer than the row, so look at it' ELSE '' END,
+                    count(*) OVER () FROM holdfast_move.problems
              WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}"
         );
         let rows = db.query(&sql, values).await?;

@@ -84,14 +84,14 @@ impl PutBack {
                 .any(|one| one.code == "source_unreadable");
             let lacks_some =
                 is_barred || unreadable.contains(&id) || has_more_credentials(&rows[&id], &secrets);
-            if lacks_some && !is_repair || is_barred && secrets.credentials.is_empty() {
+            if lacks_some && !(is_repair && password(&secrets).is_some()) {
                 change.fields.retain(|field| field != "credentials");
             }
             // Such a row may have a ban that the account never got.
-            if !is_repair
-                && unreadable.contains(&id)
-                && account.restrictions.iter().all(|one| one.expire_time.is_some())
-            {
+            let may_unban =
+                unreadable.contains(&id) && account.restrictions.iter().all(|one| one.expire_time.is_some());
+            // The move's own restriction is no ban.
+            if may_unban || is_repair && is_barred && account.restrictions.len() == 1 {
                 change.fields.retain(|field| field != "restrictions");
             }
             let original_hash = match &rows[&id] {

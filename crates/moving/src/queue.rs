@@ -19,8 +19,10 @@ pub(crate) struct Entries {
 impl Entries {
     pub(crate) async fn read(db: &Client) -> Attempt<Self> {
         // A known problem is tried again instead, which keeps its description and its acceptance.
+        // A held one is not.
         let sql = "SELECT entry, user_id, compare_only AND coalesce(
-                       (SELECT kind = 'differs' FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
+                       (SELECT kind = 'differs' OR try_time = 'infinity'
+                        FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
                    FROM holdfast_move.queue q ORDER BY entry LIMIT $1";
         let mut entries = Entries::default();
         for row in db.query(sql, &[&i64::from(PAGE)]).await? {

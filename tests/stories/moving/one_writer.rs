@@ -252,4 +252,5 @@ async fn a_repair_keeps_the_password_of_a_row_that_was_unreadable() {
         .await;
     site.expect("verify --repair", 7, "credentials").await;
     assert_eq!(site.sql(hash), before);
+    assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "f");
 }

@@ -203,6 +203,7 @@ async fn a_row_keeps_the_credentials_that_its_account_never_got() {
     site.holdfast("account unrestrict 6 source_unreadable", 0, "")
         .await;
     site.expect("back", 4, "open problems: 2").await;
+    site.expect("verify --repair", 7, "unreadable").await;
     assert_eq!(hashes(), before);
     assert_eq!(site.sql("SELECT banned FROM users WHERE id = 6"), "t");
 }

@@ -96,6 +96,8 @@ impl Session<'_> {
         self.db.batch_execute(&sql).await?;
         let why = "Holdfast has gone back in time, as after a start from a copy of its disk; `holdfast move verify` \
                    names the users that differ";
+        // `run` reports only the first failure of an outage, which was the restart.
+        (self.of.notify)(&format!("warning: {why}"));
         Err(Trouble::Passing(why.to_owned()))
     }
 
