@@ -87,9 +87,10 @@ pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
 /// Stops trying the problems again, because that would overwrite accounts that may be newer than
 /// their rows. Such a *held* problem has an infinite `try_time`.
 pub(crate) async fn hold(db: &Client) -> Attempt<()> {
-    // No comparison shows whether the account of an unreadable row has changed.
-    let sql = "UPDATE holdfast_move.problems SET try_time = 'infinity', accepted = accepted AND kind <> $1";
-    db.execute(sql, &[&UNREADABLE]).await?;
+    // A later change of the account need not change the description of these two kinds.
+    let sql = "UPDATE holdfast_move.problems SET try_time = 'infinity',
+               accepted = accepted AND kind NOT IN ($1, $2)";
+    db.execute(sql, &[&UNREADABLE, &DIFFERS]).await?;
     Ok(())
 }
 
@@ -187,7 +188,8 @@ pub(crate) async fn unreadable(db: &Client, ids: &BTreeSet<String>) -> Attempt<B
 /// Ends the acceptance of these users' unreadable rows. No comparison shows whether such a row has
 /// taken a change.
 pub(crate) async fn reopen(db: &Client, ids: &[String]) -> Attempt<()> {
-    let sql = "UPDATE holdfast_move.problems SET accepted = false WHERE user_id = ANY ($1) AND kind = $2";
+    let sql = "UPDATE holdfast_move.problems SET accepted = false, try_time = 'infinity'
+               WHERE user_id = ANY ($1) AND kind = $2";
     db.execute(sql, &[&ids, &UNREADABLE]).await?;
     Ok(())
 }
@@ -225,7 +227,7 @@ impl Open {
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
         let sql = format!(
             "SELECT user_id, kind, detail || CASE WHEN kind = '{UNREADABLE}' AND try_time = 'infinity'
-                    THEN '; the account may be newer than the row, so look at it' ELSE '' END,
+                    THEN '; the account may be newer, so repeat its changes in the row' ELSE '' END,
                     count(*) OVER () FROM holdfast_move.problems
              WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}"
         );

@@ -71,27 +71,22 @@ impl PutBack {
         let mut all = Vec::new();
         for mut change in changes {
             let id = session.user_of(&change);
-            let is_repair = change.kind() == v1::ChangeKind::Snapshot;
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
             let account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
             let mut secrets = change.secrets.unwrap_or_default();
             // The function would delete what the account never got. The user has a problem instead.
-            let is_barred = account
+            let (own, bans): (Vec<_>, Vec<_>) = account
                 .restrictions
                 .iter()
-                .any(|one| one.code == "source_unreadable");
-            let lacks_some =
-                is_barred || unreadable.contains(&id) || has_more_credentials(&rows[&id], &secrets);
-            if lacks_some && !(is_repair && password(&secrets).is_some()) {
+                .partition(|one| one.code == "source_unreadable");
+            let is_unread = !own.is_empty() || unreadable.contains(&id);
+            if is_unread || has_more_credentials(&rows[&id], &secrets) {
                 change.fields.retain(|field| field != "credentials");
             }
-            // Such a row may have a ban that the account never got.
-            let may_unban =
-                unreadable.contains(&id) && account.restrictions.iter().all(|one| one.expire_time.is_some());
-            // The move's own restriction is no ban.
-            if may_unban || is_repair && is_barred && account.restrictions.len() == 1 {
+            // Such a row may have a ban, which only one without an end may replace.
+            if is_unread && bans.iter().all(|one| one.expire_time.is_some()) {
                 change.fields.retain(|field| field != "restrictions");
             }
             let original_hash = match &rows[&id] {

@@ -250,6 +250,8 @@ async fn a_repair_keeps_the_password_of_a_row_that_was_unreadable() {
     let _run = site.spawn("run");
     site.until("SELECT phase = 'switched' FROM holdfast_move.state")
         .await;
+    // A ban with an end could replace a longer one that the account never got.
+    site.holdfast("account restrict 3 short --for 1h", 0, "").await;
     site.expect("verify --repair", 7, "credentials").await;
     assert_eq!(site.sql(hash), before);
     assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "f");
