@@ -104,9 +104,8 @@ async fn proposals_are_pinned_to_their_term() {
         "{stale:?}"
     );
     let follower = leader % 3 + 1;
-    // Only the other follower need have heard from the leader by now.
-    let mut known = cluster.group(follower).leadership();
-    known.wait_for(|now| now.leader == Some(leader)).await.unwrap();
+    // A follower names the leader only once it has the membership. A read waits for the log.
+    assert_eq!(cluster.read(follower, "k").await, None);
     let elsewhere = cluster.group(follower).propose(put("k", "v"), term, soon()).await;
     assert_eq!(elsewhere, Err(ProposeError::NotAppended { leader: Some(leader) }));
     assert_eq!(cluster.read(follower, "k").await, None);
