@@ -11,6 +11,7 @@ mod secured;
 mod silent_losses;
 pub(crate) mod site;
 mod unqueued;
+mod unread;
 mod writers;
 
 use std::process::Command;

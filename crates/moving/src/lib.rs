@@ -46,6 +46,7 @@ mod state;
 mod status;
 mod steps;
 mod timeline;
+mod unread;
 mod verify;
 mod view;
 

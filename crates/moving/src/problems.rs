@@ -1,18 +1,18 @@
 //! The users whose accounts are not equal to their rows. A problem ends once they are equal.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use holdfast_client::v1;
 use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio::time::Instant;
-use tokio_postgres::Client;
 use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Row};
 
 use crate::encoding::Encoding;
 use crate::importer::Results;
 use crate::settings::Settings;
+use crate::unread::{self, MAY_BE_NEWER};
 use crate::view::{User, Users, VIEW_FAILS};
 use crate::{Attempt, POLL, refusal};
 
@@ -25,8 +25,12 @@ const SETTLING: Duration = Duration::from_secs(2);
 pub(crate) const COLLISION: &str = "collision";
 pub(crate) const UNREADABLE: &str = "unreadable";
 const INCOMPLETE: &str = "incomplete";
-const DIFFERS: &str = "differs";
+pub(crate) const DIFFERS: &str = "differs";
 const STRAY: &str = "stray";
+
+/// SQL for the `try_time` of a *held* problem. It is not tried again, because that would overwrite
+/// an account that may be newer than its row.
+pub(crate) const HELD: &str = "'infinity'::timestamptz";
 
 /// Why an account is not equal to its row.
 #[derive(Debug, Clone, Serialize)]
@@ -84,32 +88,35 @@ pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
         .collect()
 }
 
-/// Stops trying the problems again, because that would overwrite accounts that may be newer than
-/// their rows. Such a *held* problem has an infinite `try_time`.
+/// Makes all problems [`HELD`].
 pub(crate) async fn hold(db: &Client) -> Attempt<()> {
-    // A later change of the account need not change the description of these two kinds.
-    let sql = "UPDATE holdfast_move.problems SET try_time = 'infinity',
-               accepted = accepted AND kind NOT IN ($1, $2)";
-    db.execute(sql, &[&UNREADABLE, &DIFFERS]).await?;
-    Ok(())
+    // A later change of the account need not change the description of these problems.
+    let sql = format!(
+        "UPDATE holdfast_move.problems SET try_time = {HELD},
+         accepted = accepted AND kind <> '{DIFFERS}' AND NOT {}",
+        unread::is_unread()
+    );
+    Ok(db.batch_execute(&sql).await?)
 }
 
 /// Replaces the problems of these users. An acceptance holds while the problem stays the same.
 ///
-/// A problem that a comparison finds is [held](hold) until the account `is_written`. A collision is
-/// not, because it says that all else is equal.
+/// A problem that a comparison finds is [`HELD`] until the account `is_written`. The collision of
+/// an identifier is not, because it says that all else is equal.
 pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> Attempt<()> {
     if users.is_empty() {
         return Ok(());
     }
-    let sql =
+    let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2))
-               INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
-               SELECT *, CASE WHEN $5 OR kind = 'collision' THEN now() ELSE 'infinity' END
-               FROM unnest($2::text[], $3::text[], $4::text[]) found (user_id, kind, detail)
-               ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
-                   try_time = coalesce(nullif(excluded.try_time, 'infinity'), p.try_time),
-                   accepted = p.accepted AND p.detail = excluded.detail";
+         INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
+         SELECT *, CASE WHEN $5 OR kind = '{COLLISION}' AND NOT {} THEN now() ELSE {HELD} END
+         FROM unnest($2::text[], $3::text[], $4::text[]) found (user_id, kind, detail)
+         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
+             try_time = coalesce(nullif(excluded.try_time, {HELD}), p.try_time),
+             accepted = p.accepted AND p.detail = excluded.detail",
+        unread::is_unread()
+    );
     let all: Vec<&String> = users.keys().collect();
     let mut encoding = Encoding::default();
     let (mut ids, mut kinds, mut details) = (Vec::new(), Vec::new(), Vec::new());
@@ -119,7 +126,7 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
         details.push(encoding.fit(db, &one.detail.replace('\0', " ")).await?);
     }
-    db.execute(sql, &[&all, &ids, &kinds, &details, &is_written])
+    db.execute(&sql, &[&all, &ids, &kinds, &details, &is_written])
         .await?;
     Ok(())
 }
@@ -147,51 +154,39 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
 /// rules may have solved them. The other kinds wait for a person. So do errors of the view, which
 /// would fill PostgreSQL's log.
 pub(crate) async fn retry(db: &Client) -> Attempt<()> {
-    let sql = "INSERT INTO holdfast_move.queue (user_id)
-               SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
-               AND NOT starts_with(detail, $1) AND try_time < 'infinity' ORDER BY try_time LIMIT 50";
-    db.execute(sql, &[&VIEW_FAILS]).await?;
+    let sql = format!(
+        "INSERT INTO holdfast_move.queue (user_id)
+         SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
+         AND NOT starts_with(detail, $1) AND try_time < {HELD} ORDER BY try_time LIMIT 50"
+    );
+    db.execute(&sql, &[&VIEW_FAILS]).await?;
     Ok(())
 }
 
 /// Queues all collisions that are not accepted.
 pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
-    let sql = "INSERT INTO holdfast_move.queue (user_id, compare_only)
-               SELECT user_id, try_time = 'infinity' FROM holdfast_move.problems
-               WHERE kind = 'collision' AND NOT accepted";
-    Ok(db.batch_execute(sql).await?)
+    let sql = format!(
+        "INSERT INTO holdfast_move.queue (user_id, compare_only)
+         SELECT user_id, try_time = {HELD} FROM holdfast_move.problems
+         WHERE kind = 'collision' AND NOT accepted"
+    );
+    Ok(db.batch_execute(&sql).await?)
 }
 
-/// Returns those of the IDs that have no problem.
+/// Accepts the problems of these users, and returns warnings.
 pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> {
-    let sql = "WITH done AS (UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1) RETURNING user_id)
-               SELECT unnest($1::text[]) EXCEPT TABLE done";
-    Ok(db
-        .query(sql, &[&ids])
-        .await?
-        .iter()
-        .map(|row| row.get(0))
-        .collect())
-}
-
-/// Those of the IDs whose rows cannot become accounts.
-pub(crate) async fn unreadable(db: &Client, ids: &BTreeSet<String>) -> Attempt<BTreeSet<String>> {
-    let sql = "SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2";
-    Ok(db
-        .query(sql, &[&Vec::from_iter(ids), &UNREADABLE])
-        .await?
-        .iter()
-        .map(|row| row.get(0))
-        .collect())
-}
-
-/// Ends the acceptance of these users' unreadable rows. No comparison shows whether such a row has
-/// taken a change.
-pub(crate) async fn reopen(db: &Client, ids: &[String]) -> Attempt<()> {
-    let sql = "UPDATE holdfast_move.problems SET accepted = false, try_time = 'infinity'
-               WHERE user_id = ANY ($1) AND kind = $2";
-    db.execute(sql, &[&ids, &UNREADABLE]).await?;
-    Ok(())
+    let sql = format!(
+        "WITH done AS (UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1)
+                       RETURNING user_id, {} AND try_time = {HELD} AS may_be_newer)
+         SELECT user_id, may_be_newer IS TRUE FROM unnest($1::text[]) user_id LEFT JOIN done USING (user_id)
+         WHERE may_be_newer IS NOT FALSE",
+        unread::is_unread()
+    );
+    let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
+        (id, true) => format!("warning: --accept names {id:?}: {MAY_BE_NEWER}"),
+        (id, false) => format!("warning: --accept names {id:?}, who has no problem"),
+    };
+    Ok(db.query(&sql, &[&ids]).await?.iter().map(warning).collect())
 }
 
 /// SQL for whether a problem is accepted, by itself or by the fields `$1` of the settings.
@@ -216,20 +211,17 @@ impl Open {
 
     /// Those in which the account may be right, and the row wrong.
     pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
-        Open::select(
-            db,
-            "NOT accepted AND (kind = 'differs' OR try_time = 'infinity')",
-            &[],
-        )
-        .await
+        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD})");
+        Open::select(db, &condition, &[]).await
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
         let sql = format!(
-            "SELECT user_id, kind, detail || CASE WHEN kind = '{UNREADABLE}' AND try_time = 'infinity'
-                    THEN '; the account may be newer, so repeat its changes in the row' ELSE '' END,
+            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {HELD}
+                    THEN '; {MAY_BE_NEWER}' ELSE '' END,
                     count(*) OVER () FROM holdfast_move.problems
-             WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}"
+             WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}",
+            unread::is_unread()
         );
         let rows = db.query(&sql, values).await?;
         let first = rows.iter().map(|row| Problem {

@@ -15,7 +15,7 @@ use crate::encoding::{Encoding, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, problems, refusal, told, without_values};
+use crate::{Attempt, catalog, refusal, told, without_values};
 
 /// Begins a transaction that passes the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -67,7 +67,6 @@ impl PutBack {
     ) -> Attempt<Vec<Arguments>> {
         let ids = changes.iter().map(|change| session.user_of(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
-        let unreadable = problems::unreadable(session.db, &ids).await?;
         let mut all = Vec::new();
         for mut change in changes {
             let id = session.user_of(&change);
@@ -77,17 +76,8 @@ impl PutBack {
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
             let mut secrets = change.secrets.unwrap_or_default();
             // The function would delete what the account never got. The user has a problem instead.
-            let (own, bans): (Vec<_>, Vec<_>) = account
-                .restrictions
-                .iter()
-                .partition(|one| one.code == "source_unreadable");
-            let is_unread = !own.is_empty() || unreadable.contains(&id);
-            if is_unread || has_more_credentials(&rows[&id], &secrets) {
+            if has_more_credentials(&rows[&id], &secrets) {
                 change.fields.retain(|field| field != "credentials");
-            }
-            // Such a row may have a ban, which only one without an end may replace.
-            if is_unread && bans.iter().all(|one| one.expire_time.is_some()) {
-                change.fields.retain(|field| field != "restrictions");
             }
             let original_hash = match &rows[&id] {
                 User::Present(row) => keep_original_hash(&mut secrets, row),
@@ -122,9 +112,11 @@ fn password(secrets: &v1::AccountSecrets) -> Option<&String> {
     })
 }
 
-/// Whether the row has a credential that could not be converted, and no new password replaces it.
+/// Whether the row may have a credential that was not converted, and no new password replaces it.
 fn has_more_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool {
-    let User::Present(row) = row else { return false };
+    let User::Present(row) = row else {
+        return matches!(row, User::Unreadable(_));
+    };
     let is_reset = row.item.secrets.as_ref().and_then(password).is_none() && password(secrets).is_some();
     row.lost_credentials > usize::from(is_reset)
 }
@@ -196,6 +188,7 @@ impl Session<'_> {
         while message.changes.is_empty() && message.complete_time.is_none() {
             message = accounts.next().await?;
         }
+        self.withhold(&mut message.changes).await?;
         message.changes.truncate(TRIAL_ACCOUNTS);
         for change in &mut message.changes {
             change.fields = all_fields(change);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tokio_postgres::Client;
 
 use crate::Attempt;
+use crate::problems::HELD;
 use crate::view::PAGE;
 
 /// The oldest entries.
@@ -20,12 +21,14 @@ impl Entries {
     pub(crate) async fn read(db: &Client) -> Attempt<Self> {
         // A known problem is tried again instead, which keeps its description and its acceptance.
         // A held one is not.
-        let sql = "SELECT entry, user_id, compare_only AND coalesce(
-                       (SELECT kind = 'differs' OR try_time = 'infinity'
-                        FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
-                   FROM holdfast_move.queue q ORDER BY entry LIMIT $1";
+        let sql = format!(
+            "SELECT entry, user_id, compare_only AND coalesce(
+                 (SELECT kind = 'differs' OR try_time = {HELD}
+                  FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
+             FROM holdfast_move.queue q ORDER BY entry LIMIT $1"
+        );
         let mut entries = Entries::default();
-        for row in db.query(sql, &[&i64::from(PAGE)]).await? {
+        for row in db.query(&sql, &[&i64::from(PAGE)]).await? {
             entries.numbers.push(row.get(0));
             match row.get(2) {
                 true => entries.doubted.insert(row.get(1)),

@@ -23,7 +23,7 @@ use crate::queue::Entries;
 use crate::session::{Lock, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
-use crate::{Attempt, Move, once, pooler, problems, realm, timeline, told};
+use crate::{Attempt, Move, once, pooler, problems, realm, timeline, told, unread};
 
 /// How often `run` looks at the realm, the view and the fence.
 const INSPECTION: Duration = Duration::from_secs(1);
@@ -324,7 +324,12 @@ impl Session<'_> {
     }
 
     /// Compares these users with their accounts, and stores the problems.
-    async fn compare(&self, comparer: &mut Importer<'_>, ids: &BTreeSet<String>) -> Attempt<()> {
+    async fn compare(
+        &self,
+        comparer: &mut Importer<'_>,
+        ids: &BTreeSet<String>,
+        is_switched: bool,
+    ) -> Attempt<()> {
         let users = self.view.users(self.db, ids).await?;
         let results = comparer.send(&users).await?;
         let mut found = problems::of(&users, &results);
@@ -337,6 +342,7 @@ impl Session<'_> {
                 Box::pin(self.name_holders(problem, &user.item)).await?;
             }
         }
+        unread::keep_kinds(self.db, &mut found, is_switched).await?;
         problems::store(self.db, &users, &found, false).await
     }
 

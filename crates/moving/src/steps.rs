@@ -190,8 +190,8 @@ impl Move {
         let db = self.connect().await?;
         Lock::Step.take(&db).await?;
         let state = State::read(&db).await?;
-        for id in problems::accept(&db, accept).await? {
-            (self.notify)(&format!("warning: --accept names {id:?}, who has no problem"));
+        for warning in problems::accept(&db, accept).await? {
+            (self.notify)(&warning);
         }
         Ok((db, state))
     }

@@ -1,19 +1,8 @@
 //! Neither a failover nor a forced return lets both sides take writes, even without `run`.
 
-use holdfast_tests::cluster::Cluster;
 use holdfast_tests::eventually;
 
-use super::site::Site;
-
-/// A shop with five users, after the setup.
-async fn small_shop(test: &str) -> Option<Site> {
-    let site = Site::start(test, Cluster::single()).await?;
-    site.open_shop("pause_seconds_max = 120");
-    site.sql("DELETE FROM users WHERE id > 5");
-    site.expect("check", 0, "").await;
-    site.set_up().await;
-    Some(site)
-}
+use super::site::small_shop;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_sides_never_take_writes() {

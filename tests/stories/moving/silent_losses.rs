@@ -4,7 +4,7 @@ use holdfast_tests::cluster::Cluster;
 
 use super::site::Site;
 
-const PASSKEY: &str = r#"[{"passkey":{"raw_id":"AA10","public_key":"pAEBAycgBiFYIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}}]"#;
+pub(super) const PASSKEY: &str = r#"[{"passkey":{"raw_id":"AA10","public_key":"pAEBAycgBiFYIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}}]"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_mistake_loses_data_silently() {

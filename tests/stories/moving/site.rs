@@ -146,3 +146,13 @@ impl Site {
         output.code == Some(0)
     }
 }
+
+/// The shop with five users, after the setup.
+pub(super) async fn small_shop(test: &str) -> Option<Site> {
+    let site = Site::start(test, Cluster::single()).await?;
+    site.open_shop("pause_seconds_max = 120");
+    site.sql("DELETE FROM users WHERE id > 5");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    Some(site)
+}

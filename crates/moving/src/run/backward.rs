@@ -21,7 +21,8 @@ use crate::put_back::{self, PutBack};
 use crate::queue;
 use crate::session::Session;
 use crate::state::{Phase, State};
-use crate::{Attempt, POLL, told};
+use crate::view::User;
+use crate::{Attempt, POLL, told, unread};
 
 /// How many messages of the feed share a transaction. Each has about 256 KiB at most.
 const MESSAGES_MAX: usize = 4;
@@ -101,7 +102,7 @@ impl Session<'_> {
                 return Ok(());
             }
             let entries = self.entries().await?;
-            self.compare(&mut comparer, &(&entries.changed | &entries.doubted))
+            self.compare(&mut comparer, &(&entries.changed | &entries.doubted), true)
                 .await?;
             entries.delete(db).await?;
             if entries.is_full() {
@@ -136,7 +137,7 @@ impl Session<'_> {
         &self,
         put_back: &mut PutBack,
         state: &State,
-        message: v1::WatchAccountsResponse,
+        mut message: v1::WatchAccountsResponse,
         acknowledger: &Acknowledger,
     ) -> Attempt<()> {
         let db = self.db;
@@ -156,6 +157,7 @@ impl Session<'_> {
                 )
             })
             .map(Witness::of_change);
+        let withheld = self.withhold(&mut message.changes).await?;
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -166,7 +168,7 @@ impl Session<'_> {
         put_back.call(db, &calls).await?;
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
-        problems::reopen(db, &ids).await?;
+        unread::reopen(db, &ids, &withheld).await?;
         self.note_witness(state, last).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {
@@ -179,15 +181,14 @@ impl Session<'_> {
         self.view.spelled(&account_id(&change.name))
     }
 
-    /// Reduces the accounts of a snapshot to the fields that differ. A row with an accepted problem
-    /// stays, because it may have what its account never got.
+    /// Reduces the accounts of a snapshot to the fields that differ.
     async fn keep_differing(
         &self,
         comparer: &mut Importer<'_>,
         changes: &mut Vec<v1::AccountChange>,
     ) -> Attempt<()> {
         let is_snapshot = |change: &v1::AccountChange| change.kind() == v1::ChangeKind::Snapshot;
-        let ids: Vec<String> = changes
+        let ids: BTreeSet<String> = changes
             .iter()
             .filter(|one| is_snapshot(one))
             .map(|one| self.user_of(one))
@@ -195,19 +196,13 @@ impl Session<'_> {
         if ids.is_empty() {
             return Ok(());
         }
-        let sql = "SELECT unnest($1::text[]) EXCEPT SELECT user_id FROM holdfast_move.problems
-                   WHERE user_id = ANY ($1) AND accepted AND kind IN ('collision', 'unreadable')";
-        let ids: BTreeSet<String> = self
-            .db
-            .query(sql, &[&ids])
-            .await?
-            .iter()
-            .map(|row| row.get(0))
-            .collect();
-        let results = comparer.send(&self.view.users(self.db, &ids).await?).await?;
+        let users = self.view.users(self.db, &ids).await?;
+        let results = comparer.send(&users).await?;
         changes.retain_mut(|change| {
             if is_snapshot(change) {
-                change.fields = match results.get(&self.user_of(change)) {
+                let id = self.user_of(change);
+                change.fields = match results.get(&id) {
+                    _ if matches!(users[&id], User::Unreadable(_)) => put_back::all_fields(change),
                     None => return false,
                     // All else is equal, and only the row has this identifier.
                     Some(result) if result.reason() == v1::Reason::IdentifierUnavailable => return false,

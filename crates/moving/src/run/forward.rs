@@ -152,7 +152,9 @@ impl Forward<'_> {
     async fn round(&mut self, state: &State) -> Attempt<bool> {
         let Session { db, view, of } = self.session;
         let entries = self.session.entries().await?;
-        self.session.compare(&mut self.comparer, &entries.doubted).await?;
+        self.session
+            .compare(&mut self.comparer, &entries.doubted, false)
+            .await?;
         let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
         let Page { mut users, last } = self.page.take().unwrap_or_default();
         let copied = users.len() as i64;

@@ -1,0 +1,103 @@
+//! Rows that their accounts never got, because they were unreadable at the switch.
+//!
+//! Such a row may have a ban, a password or a withdrawal that Holdfast does not know. Putting any
+//! change back could remove it. So the row stays as it is, until its account is equal to it or is
+//! purged. The user's problem records that, and keeps its kind for as long.
+
+use std::collections::BTreeSet;
+
+use holdfast_client::v1;
+use tokio_postgres::Client;
+
+use crate::Attempt;
+use crate::problems::{COLLISION, DIFFERS, HELD, Problem, UNREADABLE};
+use crate::session::Session;
+
+/// The restriction that a mirror gives such an account. A person can lift it.
+const RESTRICTION: &str = "source_unreadable";
+
+/// The words of a collision that rejects the whole row, and not just an identifier.
+const PASSKEY_TAKEN: &str = "has a passkey with this id";
+
+const NEVER_GOT: &str = "the account never got this row";
+
+/// Begins the difference of a row that was readable at the switch.
+const SPOILED: &str = "the row no longer makes an account";
+
+/// What a held problem of such a row means.
+pub(crate) const MAY_BE_NEWER: &str =
+    "the row may lack later changes of the account, such as a ban, so repeat them in the row";
+
+/// SQL for whether a problem is that of such a row.
+pub(crate) fn is_unread() -> String {
+    format!("(kind = '{UNREADABLE}' OR kind = '{COLLISION}' AND strpos(detail, '{PASSKEY_TAKEN}') > 0)")
+}
+
+async fn among(db: &Client, ids: &[String]) -> Attempt<BTreeSet<String>> {
+    let sql = format!(
+        "SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {}",
+        is_unread()
+    );
+    Ok(db
+        .query(&sql, &[&ids])
+        .await?
+        .iter()
+        .map(|row| row.get(0))
+        .collect())
+}
+
+/// Corrects the kinds that a comparison has `found`, which cannot know what an account once got.
+pub(crate) async fn keep_kinds(db: &Client, found: &mut [Problem], is_switched: bool) -> Attempt<()> {
+    if found.is_empty() {
+        return Ok(());
+    }
+    let ids: Vec<String> = found.iter().map(|one| one.user_id.clone()).collect();
+    let unread = among(db, &ids).await?;
+    for Problem {
+        user_id,
+        kind,
+        detail,
+    } in found
+    {
+        let is_rejected = kind == UNREADABLE || kind == COLLISION && detail.contains(PASSKEY_TAKEN);
+        (*kind, *detail) = match unread.contains(user_id) {
+            true if kind == DIFFERS => (UNREADABLE.into(), format!("{NEVER_GOT} (differs: {detail})")),
+            false if is_rejected && is_switched => (DIFFERS.into(), format!("{SPOILED}: {detail}")),
+            _ => continue,
+        };
+    }
+    Ok(())
+}
+
+/// Opens a problem for each user whose change was `withheld`. Of the `changed` users, it also
+/// reopens those with spoiled rows, because no comparison shows whether these took the change.
+pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String]) -> Attempt<()> {
+    let sql = format!(
+        "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
+                          WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND starts_with(detail, $5))
+         INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
+         SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {HELD}
+         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {HELD}"
+    );
+    db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_GOT, &SPOILED])
+        .await?;
+    Ok(())
+}
+
+impl Session<'_> {
+    /// Removes the changes that must not reach their rows, and returns their users.
+    pub(crate) async fn withhold(&self, changes: &mut Vec<v1::AccountChange>) -> Attempt<Vec<String>> {
+        let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
+        let mut unread = among(self.db, &ids).await?;
+        // A standby may have missed the problem.
+        for (change, id) in changes.iter().zip(ids) {
+            let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
+            unread.extend(restrictions.any(|one| one.code == RESTRICTION).then_some(id));
+        }
+        let withheld = changes.extract_if(.., |change| {
+            let lives = |account: &v1::Account| account.state() != v1::AccountState::Deleted;
+            change.account.as_ref().is_some_and(lives) && unread.contains(&self.user_of(change))
+        });
+        Ok(withheld.map(|change| self.user_of(&change)).collect())
+    }
+}

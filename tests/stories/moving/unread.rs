@@ -1,0 +1,86 @@
+//! Rows that were unreadable at the switch, and so have what their accounts never got.
+
+use super::silent_losses::PASSKEY;
+use super::site::small_shop;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_purge_changes_a_row_that_its_account_never_got() {
+    let Some(site) = small_shop("only_a_purge_changes_a_row_that_its_account_never_got").await else {
+        return;
+    };
+    site.settings("pause_seconds_max = 120\naccept = ['restrictions.code']");
+    let view = |email: &str| {
+        let sql = include_str!("../../../examples/moving/move.sql")
+            .replace("CREATE ", "CREATE OR REPLACE ")
+            .replace("account_id, email,", &format!("account_id, {email} AS email,"))
+            .replace(
+                "AS create_time,",
+                &format!("AS create_time, CASE plan WHEN 'key' THEN '{PASSKEY}' ELSE"),
+            )
+            .replace("AS credentials", "END AS credentials");
+        site.sql(&sql)
+    };
+    view("email");
+    site.sql(
+        "UPDATE users SET plan = 'key' WHERE id = 1; UPDATE users SET password_hash = NULL WHERE id = 2",
+    );
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql(
+        "UPDATE users SET email = '@' || email, banned = true WHERE id IN (2, 3, 4);
+         UPDATE users SET plan = 'key', banned = true WHERE id = 5",
+    );
+    site.expect("verify", 7, "collision").await;
+    site.expect("switch --accept 2,3,4,5", 0, "").await;
+    let rows = || site.sql("SELECT array_agg(users ORDER BY id) FROM users WHERE id <> 4");
+    let before = rows();
+
+    // A mended view does not bring the ban to the account.
+    view("ltrim(email, '@')");
+    site.expect("verify", 7, "never got this row (differs: restrictions.code)")
+        .await;
+    for change in [
+        "unrestrict 2 source_unreadable",
+        "unrestrict 5 source_unreadable",
+        "delete 3",
+        "purge 4 --reason asked",
+    ] {
+        site.holdfast(&format!("account {change}"), 0, "").await;
+    }
+    site.until("SELECT count(*) <= 4 FROM users").await;
+    site.holdfast("account undelete 3", 0, "").await;
+    site.expect("verify --repair", 7, "repeat them in the row").await;
+    site.expect("back", 4, "open problems: 3").await;
+    assert_eq!(rows(), before);
+
+    // An account that is equal to its row is like any other.
+    site.holdfast("account restrict 2 banned", 0, "").await;
+    site.until("SELECT count(*) = 2 FROM holdfast_move.problems")
+        .await;
+    site.holdfast("account update 2 --display-name Two", 0, "").await;
+    site.expect("back --accept 3,5", 0, "repeat them in the row")
+        .await;
+    assert_eq!(site.sql("SELECT name FROM users WHERE id = 2"), "Two");
+    assert_eq!(
+        site.sql("SELECT array_agg(id ORDER BY id) FROM users WHERE banned"),
+        "{2,3,5}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_that_is_spoiled_after_the_switch_still_takes_changes() {
+    let Some(site) = small_shop("a_row_that_is_spoiled_after_the_switch_still_takes_changes").await else {
+        return;
+    };
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.sql(
+        "SET SESSION AUTHORIZATION mover; SET holdfast_move.putting_back = on;
+         UPDATE users SET email = 'bad' WHERE id = 3",
+    );
+    site.expect("back", 4, "no longer makes an account").await;
+    site.holdfast("account restrict 3 banned", 0, "").await;
+    site.until("SELECT banned FROM users WHERE id = 3").await;
+    site.expect("verify --repair", 0, "").await;
+}
