@@ -34,6 +34,23 @@ fn a_file_without_a_certificate_is_named() {
 }
 
 #[test]
+fn options_of_tls_need_each_other_wherever_they_stand() {
+    for (line, words) in [
+        (
+            "--tls-server-name n account get a --tls-ca absent.pem",
+            "absent.pem",
+        ),
+        ("--tls-server-name n account get a", "need --tls-ca"),
+        ("account get a --tls-cert c --tls-key k", "need --tls-ca"),
+        ("account get a --tls-ca a --tls-key k", "need each other"),
+    ] {
+        let output = holdfast(&[&line.split(' ').collect::<Vec<_>>()[..], &UNREACHABLE].concat());
+        let said = text(&output.stderr);
+        assert!(code(&output) != 0 && said.contains(words), "{line}: {said}");
+    }
+}
+
+#[test]
 fn the_key_of_another_certificate_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();

@@ -105,8 +105,6 @@ pub(crate) struct Global {
         global = true,
         env = "HOLDFAST_TLS_CERT",
         value_name = "FILE",
-        requires = "tls_ca",
-        requires = "tls_key",
         hide_short_help = true,
         help_heading = "Connection"
     )]
@@ -118,7 +116,6 @@ pub(crate) struct Global {
         global = true,
         env = "HOLDFAST_TLS_KEY",
         value_name = "FILE",
-        requires = "tls_cert",
         hide_short_help = true,
         help_heading = "Connection"
     )]
@@ -130,7 +127,6 @@ pub(crate) struct Global {
         global = true,
         env = "HOLDFAST_TLS_SERVER_NAME",
         value_name = "NAME",
-        requires = "tls_ca",
         hide_short_help = true,
         help_heading = "Connection"
     )]
@@ -151,7 +147,14 @@ pub(crate) struct Global {
 impl Global {
     /// Creates a client with these options. It connects at the first call.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
+        // clap checks `requires` before it has seen the options that follow a subcommand.
+        if self.tls_cert.is_some() != self.tls_key.is_some() {
+            return Err(Failure::usage("--tls-cert and --tls-key need each other"));
+        }
         let tls = match &self.tls_ca {
+            None if self.tls_cert.is_some() || self.tls_server_name.is_some() => {
+                return Err(Failure::usage("--tls-cert and --tls-server-name need --tls-ca"));
+            }
             None => None,
             Some(ca) => Some(TlsOptions {
                 ca_pem: pem::certificate(ca)?,
