@@ -66,6 +66,9 @@ async fn a_realm_is_copied_with_its_rules_accounts_and_items() {
         "[1,null]"
     );
 
+    let all = cli::run(&cluster, &["item", "list", "-", "tokens"]).await.stdout;
+    assert!(all.contains("ACCOUNT") && all.contains("bob"), "{all}");
+
     // As an editor on Windows saves it, with a line that has expired and one that is wrong.
     let lines = fs::read_to_string(cluster.path().join("items.jsonl")).unwrap();
     let old = json!({ "account_id": "ann", "collection": "notes", "key": "old", "json": "1", "expire_time": "2001-01-01T00:00:00Z" });

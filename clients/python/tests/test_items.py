@@ -109,6 +109,7 @@ def test_one_session_ends_or_all(holdfast: Client) -> None:
     for _ in range(2):
         holdfast.items.delete(ANY_ACCOUNT, "sessions", "a")
     assert [one.key for one in holdfast.items.list("ada", "sessions")] == ["b", "c"]
+    assert {one.account_id for one in holdfast.items.list(ANY_ACCOUNT, "sessions")} == {"ada"}
     holdfast.items.clear("ada", "sessions")
     assert not list(holdfast.items.list("ada", "sessions"))
 

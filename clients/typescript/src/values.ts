@@ -33,6 +33,8 @@ export interface Account {
 }
 
 export interface Item {
+  /** Each item that a call returns has it. */
+  readonly accountId?: string;
   readonly key: string;
   /** Bytes, or what its JSON text means. An integer that no `number` can hold is a `bigint`. */
   readonly value: unknown;
@@ -127,6 +129,7 @@ export function itemOf({
     expireTime: dateOf(expireTime),
   };
   if (value.case === "json") Object.defineProperty(item, "json", { value: value.value });
+  Object.defineProperty(item, "accountId", { value: name.split("/")[3] });
   Object.defineProperty(item, IS_ITEM, { value: true });
   // Keys and values may be tokens, and so must stay out of `console.log`.
   return Object.defineProperty(item, inspect.custom, { value: () => `Item { etag: '${etag}' }` });

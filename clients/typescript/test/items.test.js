@@ -94,6 +94,7 @@ test("one session ends, or all", async (t) => {
   for (const key of "abc") await items.put("ada", "sessions", key, 1);
   for (const key of "aa") await items.delete(ANY_ACCOUNT, "sessions", key);
   assert.equal(await first(), "b");
+  assert.equal((await items.list(ANY_ACCOUNT, "sessions").next()).value?.accountId, "ada");
   await items.clear("ada", "sessions");
   assert.equal(await first(), undefined);
 });

@@ -67,16 +67,19 @@ class Item:
     expire_time: datetime | None
     json: str | None = field(default=None, repr=False, compare=False)
     """The JSON text as it was stored. None if the value is bytes."""
+    account_id: str = field(default="", repr=False, compare=False)
 
     @classmethod
     def of(cls, message: v1.Item) -> Self:
         text = message.json if message.HasField("json") else None
+        parts = message.name.split("/", 7)
         return cls(
-            message.name.split("/", 7)[7],
+            parts[7],
             message.data if text is None else _json.parse(text),
             message.etag,
             time_of(message, "expire_time"),
             text,
+            parts[3],
         )
 
 

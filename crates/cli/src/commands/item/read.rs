@@ -76,7 +76,7 @@ impl Lookup {
 /// List the items of an account, sorted by collection and key.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id of the account.
+    /// Id of the account, or `-` for all accounts.
     account: String,
     /// Only this collection. `_held` has the items that a legal hold keeps.
     #[arg(default_value = "-")]
@@ -100,18 +100,20 @@ impl List {
             ..v1::ListItemsRequest::default()
         };
         let limit = Some(self.limit).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        // The first column is needed only for the items of all accounts.
+        let first_column = usize::from(self.account != "-");
         let mut rows = Vec::new();
         let show = |item: ItemJson| match global.output {
             Format::Json => output::line(&json!(item).to_string()),
             Format::Human => {
-                rows.push(row(item));
+                rows.push(row(item).split_off(first_column));
                 Ok(())
             }
         };
         let has_more = each_item(&global.client()?, global, request, limit, show).await?;
         if !rows.is_empty() {
             output::line(&output::table(
-                &["COLLECTION", "KEY", "ETAG", "EXPIRES", "VALUE"],
+                &["ACCOUNT", "COLLECTION", "KEY", "ETAG", "EXPIRES", "VALUE"][first_column..],
                 rows,
             ))?;
         }
@@ -128,6 +130,7 @@ fn row(item: ItemJson) -> Vec<String> {
         value.replace_range(at.., "…");
     }
     vec![
+        item.account_id,
         item.collection,
         printable(&item.key),
         item.etag,

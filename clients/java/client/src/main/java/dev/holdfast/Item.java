@@ -20,6 +20,11 @@ public final class Item {
     this.message = message;
   }
 
+  /** The ID of its account. */
+  public String accountId() {
+    return message.getName().split("/", PARTS_OF_NAME)[3];
+  }
+
   /** Its key within the collection. */
   public String key() {
     return message.getName().split("/", PARTS_OF_NAME)[PARTS_OF_NAME - 1];

@@ -193,6 +193,7 @@ class ItemsTest {
     holdfast.transaction().touch(sessions, "ada", "s", Duration.ofHours(1)).commit();
     holdfast.transaction().replace(sessions, "ada", "s", "3").commit();
     assertEquals(List.of("3"), sessions.list("ada", "").map(Item::json).toList());
+    assertEquals(List.of("ada"), sessions.list("-", "").map(Item::accountId).toList());
     assertTrue(session().expireTime().isPresent());
     assertTrue(holdfast.accounts().lookup("ada").isPresent());
   }
