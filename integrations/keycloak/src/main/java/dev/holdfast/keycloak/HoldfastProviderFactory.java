@@ -13,6 +13,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 import org.keycloak.component.ComponentModel;
 import org.keycloak.component.ComponentValidationException;
@@ -55,10 +56,23 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
               "Roles and groups that were imported until this time are granted. Also: now,"
                   + " never."));
 
-  private record Client(Map<String, String> variables, Holdfast holdfast, Follower follower) {
-    void close() {
+  /** The factory and each running request hold it. The last of them closes it. */
+  private record Client(
+      Map<String, String> variables, Holdfast holdfast, Follower follower, AtomicInteger holders) {
+    Client hold() {
+      holders.incrementAndGet();
+      return this;
+    }
+
+    void release() {
+      if (holders.decrementAndGet() == 0) {
+        holdfast.close();
+      }
+    }
+
+    void retire() {
       follower.stop();
-      holdfast.close();
+      release();
     }
   }
 
@@ -167,7 +181,8 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
     if (!NO_CACHE.equals(model.get(CACHE_POLICY))) {
       throw new ModelException("save the provider " + model.getName() + " to turn its cache off");
     }
-    Client client = client(session.getKeycloakSessionFactory(), model);
+    Client client = hold(session.getKeycloakSessionFactory(), model);
+    session.enlistForClose(client::release);
     return new HoldfastProvider(
         session, model, client.holdfast(), client.follower().followedUntil());
   }
@@ -193,7 +208,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
               @Override
               protected void commitImpl() {
                 try {
-                  client(session.getKeycloakSessionFactory(), model);
+                  hold(session.getKeycloakSessionFactory(), model).release();
                 } catch (IllegalArgumentException invalid) {
                   System.getLogger(HoldfastProviderFactory.class.getName())
                       .log(
@@ -210,21 +225,21 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
             });
   }
 
-  private Client client(KeycloakSessionFactory sessions, ComponentModel model) {
+  private Client hold(KeycloakSessionFactory sessions, ComponentModel model) {
     Map<String, String> variables = variables(model);
     Client client =
         clients.compute(
             model.getId(),
             (id, old) -> {
               if (old != null && old.variables().equals(variables)) {
-                return old;
+                return old.hold();
               }
               Holdfast holdfast = connect(variables);
               if (old != null) {
-                old.close();
+                old.retire();
               }
-              return new Client(
-                  variables, holdfast, new Follower(sessions, new ComponentModel(model), holdfast));
+              var follower = new Follower(sessions, new ComponentModel(model), holdfast);
+              return new Client(variables, holdfast, follower, new AtomicInteger(1)).hold();
             });
     client.follower().start();
     return client;
@@ -234,13 +249,13 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
   public void preRemove(KeycloakSession session, RealmModel realm, ComponentModel model) {
     Client client = clients.remove(model.getId());
     if (client != null) {
-      client.close();
+      client.retire();
     }
   }
 
   @Override
   public void close() {
-    clients.values().forEach(Client::close);
+    clients.values().forEach(Client::retire);
   }
 
   private static Holdfast connect(Map<String, String> variables) {

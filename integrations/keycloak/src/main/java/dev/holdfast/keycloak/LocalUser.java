@@ -40,13 +40,16 @@ final class LocalUser extends UserModelDelegate {
         LOG.log(
             Level.WARNING,
             "cannot tell whether the user " + getId() + " is a double: " + away.getMessage());
-        // Someone has to be able to repair the provider's settings.
-        isBarred =
-            !(realm.getName().equals(Config.getAdminRealm())
-                && hasRole(realm.getRole(AdminRoles.ADMIN)));
+        isBarred = !isAdministrator();
       }
     }
     return !isBarred && super.isEnabled();
+  }
+
+  /** Someone has to be able to repair the provider's settings, and to remove a double. */
+  private boolean isAdministrator() {
+    return realm.getName().equals(Config.getAdminRealm())
+        && hasRole(realm.getRole(AdminRoles.ADMIN));
   }
 
   private boolean isBarredBy(HoldfastProvider provider) {
@@ -69,6 +72,6 @@ final class LocalUser extends UserModelDelegate {
         account ->
             LOG.log(Level.WARNING, "the user " + getId() + " is a double of " + account.getName()));
     return namesakes.stream()
-        .anyMatch(account -> account.getState() != AccountState.ACCOUNT_STATE_ACTIVE);
+        .anyMatch(one -> !isAdministrator() || one.getState() != AccountState.ACCOUNT_STATE_ACTIVE);
   }
 }

@@ -334,11 +334,30 @@ class LifecycleIT {
   }
 
   @Test
-  void aRestrictionAlsoStopsANamesakeInKeycloak() throws Exception {
+  void savingTheProviderFailsNoLogin() throws Exception {
+    realm.load(user("steady"));
+    var saves =
+        new FutureTask<Void>(
+            () -> {
+              for (int round = 0; round < 10; round++) {
+                realm.trustImports();
+              }
+              return null;
+            });
+    new Thread(saves).start();
+    do {
+      assertEquals("in", realm.grant("steady", PASSWORD));
+    } while (!saves.isDone());
+    saves.get();
+  }
+
+  @Test
+  void anAccountStopsItsNamesakeInKeycloak() throws Exception {
     new Realm(keycloak, realm.name(), null).load(user("twin", "id", "local-twin"));
     JsonNode tokens = realm.tokens("twin", PASSWORD);
-    realm.load(user("twin"));
     assertEquals("in", realm.refresh(tokens));
+    realm.load(user("twin"));
+    assertEquals("refused", realm.grant("twin", PASSWORD));
     realm.command("account", "restrict", "twin", "fraud");
     assertEquals("refused", realm.refresh(tokens));
     assertEquals("refused", realm.grant("twin", PASSWORD));
