@@ -6,7 +6,7 @@ import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountState;
 import java.util.Optional;
 
-/** The account that has the anonymous sessions, because each item needs one. */
+/** The account that has the sessions without an account, because each item needs one. */
 final class GuestAccount {
   private final Holdfast holdfast;
   private final String id;

@@ -5,6 +5,7 @@ import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.core.authority.AuthorityUtils;
@@ -39,6 +40,12 @@ public class HoldfastSecurityAutoConfiguration {
         authorities,
         properties.security().failureTime(),
         checkers.orderedStream().toArray(CompromisedPasswordChecker[]::new));
+  }
+
+  @Bean
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+  HoldfastPasswords holdfastPasswords(PasswordLogins logins) {
+    return new HoldfastPasswords(logins);
   }
 
   @Bean

@@ -10,7 +10,13 @@ import org.springframework.session.Session;
 /** One request's copy of a session. It knows what the request has changed. */
 public final class HoldfastSession implements Session {
   /** The item that this copy is based on, and its account's revision at the last check. */
-  record Stored(String accountId, String key, String etag, Instant accessTime, long revision) {}
+  record Stored(
+      String accountId,
+      String key,
+      String etag,
+      Instant accessTime,
+      long revision,
+      boolean hasPrincipal) {}
 
   /** The longest life of an item. */
   private static final Duration TTL_MAX = Duration.ofDays(3_650);
@@ -29,7 +35,9 @@ public final class HoldfastSession implements Session {
   /** As in the servlet API, an interval that is not positive means no timeout. */
   static Duration ttl(Session session) {
     Duration interval = session.getMaxInactiveInterval();
-    return interval.isNegative() || interval.isZero() ? TTL_MAX : interval;
+    return interval.isNegative() || interval.isZero() || interval.compareTo(TTL_MAX) > 0
+        ? TTL_MAX
+        : interval;
   }
 
   /** Null until the first save. */

@@ -5,6 +5,7 @@ import jakarta.servlet.DispatcherType;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.Optional;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -14,6 +15,7 @@ import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.boot.web.server.Cookie;
 import org.springframework.boot.web.servlet.DelegatingFilterProxyRegistrationBean;
+import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.env.Environment;
@@ -21,6 +23,7 @@ import org.springframework.core.io.ResourceLoader;
 import org.springframework.session.MapSession;
 import org.springframework.session.SessionRepository;
 import org.springframework.session.config.annotation.web.http.EnableSpringHttpSession;
+import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
 import org.springframework.session.web.http.CookieSerializer;
 import org.springframework.session.web.http.DefaultCookieSerializer;
 import org.springframework.session.web.http.SessionRepositoryFilter;
@@ -40,8 +43,22 @@ public class HoldfastSessionAutoConfiguration {
       "org.springframework.boot.session.autoconfigure.SessionAutoConfiguration";
 
   @Bean
+  static BrowserSessions.Installer holdfastBrowserSessions() {
+    return new BrowserSessions.Installer();
+  }
+
+  @Bean
+  FilterRegistrationBean<OutageFilter> holdfastOutageFilter() {
+    var filter = new FilterRegistrationBean<>(new OutageFilter());
+    filter.setDispatcherTypes(DispatcherType.REQUEST, DispatcherType.ASYNC, DispatcherType.ERROR);
+    filter.setOrder(SessionRepositoryFilter.DEFAULT_ORDER - 1);
+    return filter;
+  }
+
+  @Bean
   HoldfastSessionRepository sessionRepository(
       Holdfast holdfast,
+      ObjectProvider<PrincipalAccounts> accounts,
       HoldfastProperties properties,
       Environment environment,
       ResourceLoader loader) {
@@ -51,7 +68,11 @@ public class HoldfastSessionAutoConfiguration {
             .orElse(MapSession.DEFAULT_MAX_INACTIVE_INTERVAL);
     var sessions =
         new HoldfastSessionRepository(
-            holdfast, properties.session(), timeout, loader.getClassLoader());
+            holdfast,
+            properties.session(),
+            accounts.getIfAvailable(() -> SessionOwners.BY_NAME),
+            timeout,
+            loader.getClassLoader());
     sessions.checkCollection();
     return sessions;
   }
@@ -89,6 +110,7 @@ public class HoldfastSessionAutoConfiguration {
           .ifPresent(rule -> cookie.setSameSite(rule.attributeValue()));
       Optional.ofNullable(given.getMaxAge())
           .ifPresent(age -> cookie.setCookieMaxAge(Math.toIntExact(age.toSeconds())));
+      cookie.setRememberMeRequestAttribute(SpringSessionRememberMeServices.REMEMBER_ME_LOGIN_ATTR);
       return cookie;
     }
   }

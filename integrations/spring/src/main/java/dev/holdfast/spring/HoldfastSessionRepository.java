@@ -1,47 +1,50 @@
 package dev.holdfast.spring;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
-import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
 
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.Item;
 import dev.holdfast.Items;
-import dev.holdfast.MergeCheck;
 import dev.holdfast.OwnedItem;
 import dev.holdfast.Transaction;
 import dev.holdfast.passwords.Hashing;
 import dev.holdfast.spring.HoldfastSession.Stored;
-import dev.holdfast.v1.Account;
-import dev.holdfast.v1.AccountState;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.HashMap;
 import java.util.HexFormat;
-import java.util.List;
-import java.util.Objects;
+import java.util.LinkedHashSet;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import org.springframework.security.core.context.SecurityContext;
+import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.session.MapSession;
-import org.springframework.session.PrincipalNameIndexResolver;
-import org.springframework.session.Session;
-import org.springframework.session.SessionRepository;
 
 /**
  * Keeps each session as an item whose unique key is the hash of the session's ID.
  *
- * <p>The item belongs to the account that the principal's name identifies, or else to the guest
- * account. Only the first save creates it. Every later one needs the item's etag, so no save brings
- * back a session that has ended. A new ID or owner moves the item in one transaction.
+ * <p>The item belongs to the principal's account, or else to the guest account. Only the first save
+ * or a login creates it. Every other one needs the item's etag, so no save brings back a session
+ * that has ended. A new ID or owner moves the item in one transaction.
+ *
+ * <p>A principal without an account also has an empty item for each session, as an index.
  */
-public final class HoldfastSessionRepository implements SessionRepository<HoldfastSession> {
+public final class HoldfastSessionRepository
+    implements FindByIndexNameSessionRepository<HoldfastSession> {
+  /** This and a key stand for the ID of a listed session, which is not stored. */
+  static final String HANDLE = "listed-";
+
   private static final System.Logger LOG =
       System.getLogger(HoldfastSessionRepository.class.getName());
 
-  /** The reasons that mean that the session has ended. */
-  private static final Set<String> ENDED =
-      Set.of("ITEM_NOT_FOUND", "STATE_FORBIDS", "ACCOUNT_PURGED");
+  /** The reasons that mean that the account takes no sessions. */
+  private static final Set<String> BARRED = Set.of("STATE_FORBIDS", "ACCOUNT_PURGED");
+
+  /** The reasons that mean that another request has changed, moved or ended the session. */
+  private static final Set<String> OVERTAKEN = Set.of("ETAG_MISMATCH", "ITEM_NOT_FOUND");
 
   /** An unchanged session is extended at most this often within its timeout. */
   private static final int EXTENSIONS_MAX = 60;
@@ -49,17 +52,18 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
   /** A save loses a round only if another save of the same session has won it. */
   private static final int ROUNDS_MAX = 100;
 
-  private final PrincipalNameIndexResolver<Session> principals = new PrincipalNameIndexResolver<>();
   private final Holdfast holdfast;
   private final HoldfastProperties.Sessions properties;
   private final Duration timeout;
   private final Items items;
   private final SessionCodec codec;
   private final GuestAccount guests;
+  private final SessionOwners owners;
 
   HoldfastSessionRepository(
       Holdfast holdfast,
       HoldfastProperties.Sessions properties,
+      PrincipalAccounts accounts,
       Duration timeout,
       ClassLoader loader) {
     this.holdfast = holdfast;
@@ -68,11 +72,12 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
     items = holdfast.items(properties.collection());
     codec = new SessionCodec(properties.allowedClasses(), loader);
     guests = new GuestAccount(holdfast, properties.guestAccount());
+    owners = new SessionOwners(holdfast, properties, accounts);
   }
 
   /** Ends all sessions of an account, in all processes. */
   public void logOutEverywhere(String accountId) {
-    items.clear(accountId);
+    CurrentRequest.get().run(() -> items.clear(accountId));
   }
 
   @Override
@@ -84,18 +89,31 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
 
   @Override
   public HoldfastSession findById(String id) {
-    return find(id, keyOf(id));
+    CurrentRequest request = CurrentRequest.get();
+    request.sessionIds.putIfAbsent(keyOf(id), id);
+    return request.call(() -> find(id, keyOf(id)));
+  }
+
+  /**
+   * Finds sessions by their principal's name. Only the current request's session has its real ID.
+   * The others have a handle, which works with this repository, but not as a cookie.
+   */
+  @Override
+  public Map<String, HoldfastSession> findByIndexNameAndIndexValue(String index, String name) {
+    return PRINCIPAL_NAME_INDEX_NAME.equals(index)
+        ? CurrentRequest.get().call(() -> list(name))
+        : Map.of();
   }
 
   @Override
   public void deleteById(String id) {
-    items.delete(Items.ANY_ACCOUNT, keyOf(id));
+    CurrentRequest.get().run(() -> items.delete(Items.ANY_ACCOUNT, keyOf(id)));
   }
 
   @Override
   public void save(HoldfastSession session) {
     synchronized (session) {
-      store(session);
+      CurrentRequest.get().run(() -> store(session));
     }
   }
 
@@ -115,7 +133,39 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
   }
 
   static String keyOf(String id) {
-    return HexFormat.of().formatHex(Hashing.digest("sha256", id.getBytes(UTF_8)));
+    return id.matches(HANDLE + "[0-9a-f]{64}") ? id.substring(HANDLE.length()) : hashOf(id);
+  }
+
+  private static String hashOf(String text) {
+    return HexFormat.of().formatHex(Hashing.digest("sha256", text.getBytes(UTF_8)));
+  }
+
+  /** The prefix of a principal's index. An entry stays until its session would have expired. */
+  private static String indexOf(String principal) {
+    return "principals/" + hashOf(principal) + "/";
+  }
+
+  private Map<String, HoldfastSession> list(String principal) {
+    guests.prepare();
+    String index = indexOf(principal);
+    Set<String> keys = new LinkedHashSet<>();
+    items
+        .list(properties.guestAccount(), index)
+        .forEach(entry -> keys.add(entry.key().substring(index.length())));
+    owners
+        .ofPrincipal(principal)
+        .flatMap(owner -> items.list(owner, ""))
+        .map(Item::key)
+        .forEach(keys::add);
+    Map<String, HoldfastSession> all = new HashMap<>();
+    for (String key : keys) {
+      String id = CurrentRequest.get().sessionIds.getOrDefault(key, HANDLE + key);
+      HoldfastSession session = find(id, key);
+      if (session != null && SessionOwners.principalOf(session).equals(Optional.of(principal))) {
+        all.put(id, session);
+      }
+    }
+    return all;
   }
 
   private HoldfastSession find(String id, String key) {
@@ -131,131 +181,91 @@ public final class HoldfastSessionRepository implements SessionRepository<Holdfa
       return null;
     }
     MapSession values = decoded.values();
-    // The owner differs if a merge has moved the item.
-    boolean isValid =
-        ownerOf(values).equals(found.accountId()) && mayGoOn(found) && !wasReset(values);
-    Optional<Long> revision = isValid ? checkMerges(found.accountId(), decoded) : Optional.empty();
+    // The owner differs if a merge has moved the item, or if a guest has got an account.
+    Optional<Long> revision =
+        owners.of(values, found.accountId()).equals(found.accountId())
+            ? owners.check(found, decoded)
+            : Optional.empty();
     if (revision.isEmpty()) {
       items.delete(Items.ANY_ACCOUNT, key);
       return null;
     }
-    Instant accessTime = found.item().updateTime();
-    values.setLastAccessedTime(accessTime);
-    var session =
-        new HoldfastSession(
-            values,
-            new Stored(found.accountId(), key, found.item().etag(), accessTime, revision.get()));
+    Instant time = found.item().updateTime();
+    values.setLastAccessedTime(time);
+    boolean hasPrincipal = SessionOwners.principalOf(values).isPresent();
+    var stored =
+        new Stored(found.accountId(), key, found.item().etag(), time, revision.get(), hasPrincipal);
+    var session = new HoldfastSession(values, stored);
     if (revision.get() != decoded.revision()) {
       session.markNewRevision();
     }
     return session;
   }
 
-  /** Returns the account's revision, or nothing if the session may be another person's by now. */
-  private Optional<Long> checkMerges(String owner, SessionCodec.Decoded session) {
-    if (owner.equals(properties.guestAccount())) {
-      return Optional.of(0L);
-    }
-    MergeCheck check = MergeCheck.since(holdfast, owner, session.revision());
-    // A session of release 0.4.0 has only its time of creation to go by.
-    Instant known = session.revision() > 0 ? Instant.MIN : session.values().getCreationTime();
-    return check.undoneBy().filter(time -> !time.isBefore(known)).isPresent()
-        ? Optional.empty()
-        : Optional.of(check.revision());
-  }
-
-  /** Each read checks this, so a reset needs no second write that could fail or come too early. */
-  private boolean wasReset(Session session) {
-    return session.getAttribute(SPRING_SECURITY_CONTEXT_KEY) instanceof SecurityContext context
-        && context.getAuthentication() != null
-        && context.getAuthentication().getPrincipal() instanceof HoldfastUser user
-        && user.hasStalePassword(holdfast);
-  }
-
-  private boolean mayGoOn(OwnedItem found) {
-    return found.isActive()
-        || properties.surviveLockout()
-            && holdfast
-                .logins()
-                .only()
-                .findById(found.accountId())
-                .filter(
-                    now ->
-                        now.isActive()
-                            || now.state() == AccountState.ACCOUNT_STATE_SUSPENDED
-                                && now.restrictions().equals(List.of("login_failures")))
-                .isPresent();
-  }
-
   /** Writes again after each conflict, unless the session has ended. */
   private void store(HoldfastSession session) {
     for (int round = 1; ; round++) {
+      Stored old = session.stored();
+      String owner = owners.of(session, old == null ? null : old.accountId());
       try {
-        write(session);
+        write(session, owner);
         return;
       } catch (HoldfastException refused) {
-        if (ENDED.contains(refused.reason()) && !isNewGuest(session)) {
-          return;
+        if (BARRED.contains(refused.reason()) && (old != null || !owners.isGuest(owner))) {
+          break;
         }
-        if (!refused.reason().equals("ETAG_MISMATCH") || round == ROUNDS_MAX) {
+        if (!OVERTAKEN.contains(refused.reason()) || round == ROUNDS_MAX) {
           throw refused;
         }
       }
-      HoldfastSession newer = find(session.getId(), session.stored().key());
-      if (newer == null) {
-        return;
+      HoldfastSession newer = find(session.getId(), old.key());
+      if (newer != null) {
+        session.rebase(newer);
+      } else if (isNewLogin(session)) {
+        // A double click logs in twice, and the browser keeps the later cookie.
+        session.saved(null);
+      } else {
+        break;
       }
-      session.rebase(newer);
+    }
+    if (session.isChanged()) {
+      LOG.log(Level.INFO, "a request's changes are lost: its session has ended or has a new ID");
     }
   }
 
-  private void write(HoldfastSession session) {
+  private static boolean isNewLogin(HoldfastSession session) {
+    return !session.stored().hasPrincipal()
+        && SessionOwners.principalOf(session).isPresent()
+        && !session.stored().key().equals(keyOf(session.getId()));
+  }
+
+  private void write(HoldfastSession session, String owner) {
     Stored old = session.stored();
-    String owner = ownerOf(session);
     String key = keyOf(session.getId());
     Duration ttl = HoldfastSession.ttl(session);
+    Items expiring = items.expiringAfter(ttl);
     Instant now = session.getLastAccessedTime();
     boolean hasNewOwner = old == null || !old.accountId().equals(owner);
-    long revision = hasNewOwner ? revisionOf(owner) : old.revision();
-    Optional<String> etag = Optional.empty();
+    long revision = hasNewOwner ? owners.revisionOf(owner) : old.revision();
+    Transaction write = holdfast.transaction();
     if (hasNewOwner || !old.key().equals(key)) {
-      etag = Optional.of(place(session, owner, key, codec.encode(session, revision)));
+      if (old != null) {
+        write.delete(items.ifMatch(old.etag()), old.accountId(), old.key());
+      }
+      write.put(expiring, owner, key, codec.encode(session, revision));
     } else if (session.isChanged()) {
-      byte[] data = codec.encode(session, revision);
-      etag = items.ifMatch(old.etag()).expiringAfter(ttl).replace(owner, key, data);
+      write.replace(expiring.ifMatch(old.etag()), owner, key, codec.encode(session, revision));
     } else if (now.isAfter(old.accessTime().plus(ttl.dividedBy(EXTENSIONS_MAX)))) {
-      etag = items.ifMatch(old.etag()).touch(owner, key, ttl);
+      write.touch(items.ifMatch(old.etag()), owner, key, ttl);
+    } else {
+      return;
     }
-    etag.ifPresent(written -> session.saved(new Stored(owner, key, written, now, revision)));
-  }
-
-  /** Nobody logs in as the guest account. For an absent account, the write fails. */
-  private long revisionOf(String owner) {
-    return owner.equals(properties.guestAccount())
-        ? 0
-        : holdfast.accounts().get(owner).map(Account::getRevision).orElse(0L);
-  }
-
-  /** Creates or moves the item, and returns its etag. */
-  private String place(HoldfastSession session, String owner, String key, byte[] data) {
-    if (owner.equals(properties.guestAccount())) {
+    Optional<String> principal = SessionOwners.principalOf(session);
+    if (owners.isGuest(owner)) {
       guests.prepare();
+      principal.ifPresent(name -> write.put(expiring, owner, indexOf(name) + key, new byte[0]));
     }
-    Stored old = session.stored();
-    Transaction move = holdfast.transaction();
-    if (old != null) {
-      move.delete(items.ifMatch(old.etag()), old.accountId(), old.key());
-    }
-    move.put(items.expiringAfter(HoldfastSession.ttl(session)), owner, key, data);
-    return move.commit().itemEtags().get(owner);
-  }
-
-  private boolean isNewGuest(HoldfastSession session) {
-    return session.stored() == null && ownerOf(session).equals(properties.guestAccount());
-  }
-
-  private String ownerOf(Session session) {
-    return Objects.requireNonNullElse(
-        principals.resolveIndexValueFor(session), properties.guestAccount());
+    String etag = write.commit().itemEtags().get(owner);
+    session.saved(new Stored(owner, key, etag, now, revision, principal.isPresent()));
   }
 }

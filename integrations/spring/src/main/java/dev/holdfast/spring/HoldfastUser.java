@@ -14,7 +14,7 @@ public final class HoldfastUser extends User {
   private final String displayName;
 
   /** The version of the password that the login has checked. It is stored with the session. */
-  private final String passwordVersion;
+  private volatile String passwordVersion;
 
   HoldfastUser(
       Account account,
@@ -28,6 +28,11 @@ public final class HoldfastUser extends User {
   /** The account's display name at the time of the login. */
   public String getDisplayName() {
     return displayName;
+  }
+
+  /** The person has set this password in this session. */
+  void knows(StoredCredential<?> password) {
+    passwordVersion = versionOf(password);
   }
 
   /** Whether the password was replaced or revoked since the login. This reads no secret. */

@@ -24,6 +24,7 @@ import org.springframework.security.authentication.dao.AbstractUserDetailsAuthen
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.authentication.password.CompromisedPasswordException;
 import org.springframework.security.core.Authentication;
+import org.springframework.security.core.context.SecurityContextHolder;
 import org.springframework.security.core.userdetails.UserCache;
 import org.springframework.security.core.userdetails.UserDetails;
 
@@ -73,8 +74,19 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
           if (login == null) {
             return Optional.of(false);
           }
-          return Optional.of(true).filter(known -> isRight(login, request) && succeeds(login));
+          return Optional.of(true).filter(known -> admits(login, request) && succeeds(login));
         });
+  }
+
+  /** Replaces a right password, even one that has leaked. Returns the new one as it is stored. */
+  StoredCredential<Factor.Password> change(String id, String oldPassword, String newPassword) {
+    refuseIfLeaked(newPassword);
+    var request = UsernamePasswordAuthenticationToken.unauthenticated(id, oldPassword);
+    return decide(
+        () ->
+            byId(holdfast.logins().withAccount(), id)
+                .filter(login -> isRight(login, request) && succeeds(login))
+                .flatMap(login -> replace(id, newPassword, login.password().orElseThrow())));
   }
 
   /** Returns what the check has found, or refuses. */
@@ -83,7 +95,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     // A concurrent login may have replaced the hash, so a change gets a second check.
     for (int round = 0; round < 2; round++) {
       try {
-        return check.get().orElseThrow(() -> refusalAt(endNs));
+        return CurrentRequest.get().call(check).orElseThrow(() -> refusalAt(endNs));
       } catch (HoldfastException failed) {
         if (!CHANGED.contains(failed.reason())) {
           LOG.log(Level.WARNING, "cannot check a login: " + failed.getMessage());
@@ -107,8 +119,15 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   }
 
   private Optional<HoldfastUser> logIn(String typed, Authentication request) {
-    LoginRecord login = holdfast.logins().withAccount().find(typed).orElse(null);
-    if (!isRight(login, request)) {
+    Logins logins = holdfast.logins().withAccount();
+    // An application confirms a password with the principal's name, which is an ID.
+    LoginRecord login =
+        Optional.ofNullable(SecurityContextHolder.getContext().getAuthentication())
+            .filter(current -> typed.equals(current.getName()))
+            .flatMap(current -> byId(logins, typed))
+            .or(() -> logins.find(typed))
+            .orElse(null);
+    if (!admits(login, request)) {
       return Optional.empty();
     }
     var granted = authorities.of(login.account());
@@ -169,10 +188,21 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
       }
       return false;
     }
+    return true;
+  }
+
+  private boolean admits(LoginRecord login, Authentication request) {
+    if (!isRight(login, request)) {
+      return false;
+    }
+    refuseIfLeaked(passwordOf(request));
+    return true;
+  }
+
+  private void refuseIfLeaked(String password) {
     if (checkers.stream().anyMatch(checker -> checker.check(password).isCompromised())) {
       throw new CompromisedPasswordException("This password has leaked. Choose a new one.");
     }
-    return true;
   }
 
   private boolean succeeds(LoginRecord login) {
@@ -225,6 +255,17 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
       LOG.log(Level.INFO, "the account " + id + " keeps its old hash: " + later.getMessage());
       return Optional.of(stored);
     }
+    return storedAs(id, fresh);
+  }
+
+  private Optional<StoredCredential<Factor.Password>> replace(
+      String id, String password, StoredCredential<Factor.Password> stored) {
+    String fresh = Passwords.hash(password);
+    holdfast.credentials().replace(id, stored, new Factor.Password(fresh));
+    return storedAs(id, fresh);
+  }
+
+  private Optional<StoredCredential<Factor.Password>> storedAs(String id, String fresh) {
     return holdfast
         .logins()
         .findById(id)

@@ -9,9 +9,12 @@ import java.io.ObjectOutputStream;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Collections;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.stream.Stream;
 import org.springframework.core.ConfigurableObjectInputStream;
 import org.springframework.core.NestedExceptionUtils;
@@ -35,43 +38,44 @@ final class SessionCodec {
 
   private static final Map<String, String> ALLOWED =
       Map.ofEntries(
-          Map.entry(
-              "java.lang.",
-              "Boolean Byte Character Double Enum Float Integer Long Number Object Short String"
-                  + " Exception RuntimeException StackTraceElement Throwable"),
-          Map.entry("java.math.", "BigDecimal BigInteger"),
-          Map.entry("java.time.", "*"),
-          Map.entry(
-              "java.util.",
-              "ArrayList Arrays$ArrayList CollSer Collections$Empty* Collections$Singleton*"
-                  + " Collections$Unmodifiable* Date HashMap HashSet ImmutableCollections$*"
-                  + " LinkedHashMap LinkedHashSet LinkedList Locale Map$Entry TreeMap TreeSet UUID"
-                  + " concurrent.CopyOnWriteArrayList"),
-          Map.entry("java.lang.String$", "CaseInsensitiveComparator"),
-          Map.entry(
-              "org.springframework.security.",
-              "authentication.* authentication.password.* core.* core.authority.* core.context.*"
-                  + " core.userdetails.* web.authentication.** web.csrf.* web.savedrequest.*"),
+          Map.entry("java.", "lang.* math.* time.** net.URI net.URL sql.Date sql.Time*"),
+          Map.entry("java.util.", "* concurrent.**"),
+          Map.entry("sun.util.calendar.", "ZoneInfo"),
+          Map.entry("net.minidev.json.", "JSONArray JSONObject"),
           Map.entry(
               "org.springframework.",
-              "util.LinkedMultiValueMap util.MultiValueMapAdapter web.servlet.FlashMap"),
+              "context.support.DefaultMessageSourceResolvable security.** validation.**"
+                  + " util.LinkedCaseInsensitiveMap* util.LinkedMultiValueMap"
+                  + " util.MultiValueMapAdapter web.servlet.FlashMap"
+                  + " web.util.HttpSessionMutexListener$Mutex"),
           Map.entry("dev.holdfast.spring.", "HoldfastUser"));
 
   /** The revision is that of the last check for undone merges, or 0. */
   record Decoded(MapSession values, long revision) {}
 
-  /** Spring keeps a failed login's exception in the session, with the password that was typed. */
-  private static final class WithoutPasswords extends ObjectOutputStream {
-    WithoutPasswords(ByteArrayOutputStream bytes) throws IOException {
+  /**
+   * Spring keeps a failed login's exception in the session. It has the password that was typed, and
+   * its cause can be of any library's class. Only the text of that cause is kept.
+   */
+  private static final class WithPlainFailures extends ObjectOutputStream {
+    private final Set<Object> causes = Collections.newSetFromMap(new IdentityHashMap<>());
+
+    WithPlainFailures(ByteArrayOutputStream bytes) throws IOException {
       super(bytes);
       enableReplaceObject(true);
     }
 
     @Override
     protected Object replaceObject(Object next) {
-      if (next instanceof AuthenticationException failure
-          && failure.getAuthenticationRequest() instanceof CredentialsContainer request) {
-        request.eraseCredentials();
+      if (next instanceof AuthenticationException failure) {
+        causes.add(failure.getCause());
+        if (failure.getAuthenticationRequest() instanceof CredentialsContainer request) {
+          request.eraseCredentials();
+        }
+      } else if (next instanceof Throwable cause && causes.contains(cause)) {
+        var plain = new RuntimeException(cause.getMessage());
+        plain.setStackTrace(new StackTraceElement[0]);
+        return plain;
       }
       return next;
     }
@@ -98,7 +102,7 @@ final class SessionCodec {
   /** Refuses what {@link #decode} would refuse, so the request that stores it gets the error. */
   byte[] encode(Session session, long revision) {
     var bytes = new ByteArrayOutputStream();
-    try (var out = new WithoutPasswords(bytes)) {
+    try (var out = new WithPlainFailures(bytes)) {
       out.writeByte(FORMAT);
       out.writeLong(session.getCreationTime().toEpochMilli());
       out.writeLong(session.getMaxInactiveInterval().toMillis());

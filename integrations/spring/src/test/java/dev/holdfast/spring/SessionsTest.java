@@ -227,6 +227,49 @@ class SessionsTest extends WithNode {
   }
 
   @Test
+  void anyPrincipalHasSessionsThatCanBeListed() {
+    for (String name : List.of("ada", "f:holdfast:ada", "admin", "guests", "-", "a/b c@d")) {
+      String id = of(name).getId();
+      var listed = sessions.findByPrincipalName(name);
+      assertEquals(1, listed.size(), name);
+      String handle = listed.keySet().iterator().next();
+      HoldfastSession found = sessions.findById(handle);
+      found.setAttribute("seen", true);
+      sessions.save(found);
+      assertEquals(true, sessions.findById(id).getAttribute("seen"));
+      sessions.deleteById(handle);
+      assertNull(sessions.findById(id));
+      assertTrue(sessions.findByPrincipalName(name).isEmpty());
+    }
+  }
+
+  @Test
+  void noBarredAccountPassesForAGuest() throws Exception {
+    String early = of("bob").getId();
+    HoldfastSession signUp = of("bob");
+    person("bob", BCRYPT);
+    sessions.save(signUp);
+    assertNotNull(sessions.findById(signUp.getId()));
+    String viaKeycloak = of("f:holdfast:bob").getId();
+    holdfast.accounts().restrict("bob", "fraud");
+    List.of(early, signUp.getId(), viaKeycloak).forEach(id -> assertNull(sessions.findById(id)));
+    command("account purge bob --reason asked");
+    assertNull(sessions.findById(of("bob").getId()));
+  }
+
+  @Test
+  void bothClicksOfADoubleClickLogIn() {
+    HoldfastSession form = sessions.createSession();
+    form.setAttribute("cart", "tea");
+    sessions.save(form);
+    for (HoldfastSession click : List.of(sessions.findById(form.getId()), form)) {
+      click.changeSessionId();
+      save(click, logIn("ada", PASSWORD));
+      assertEquals("tea", sessions.findById(click.getId()).getAttribute("cart"));
+    }
+  }
+
+  @Test
   void anUnreadableItemIsNoSession() {
     holdfast.items("sessions").put("ada", HoldfastSessionRepository.keyOf("id"), "{}");
     assertNull(sessions.findById("id"));
@@ -238,9 +281,6 @@ class SessionsTest extends WithNode {
     large.setAttribute("large", new byte[70_000]);
     assertThrows(HoldfastException.Invalid.class, () -> sessions.save(large));
     assertThrows(
-        HoldfastException.NotFound.class,
-        () -> save(sessions.createSession(), new TestingAuthenticationToken("nobody", "")));
-    assertThrows(
         IllegalStateException.class, () -> repository("ada", false).save(sessions.createSession()));
     sessions.save(sessions.createSession());
     holdfast.accounts().delete("guests");
@@ -251,7 +291,17 @@ class SessionsTest extends WithNode {
     var properties =
         new HoldfastProperties.Sessions(true, "sessions", guests, surviveLockout, List.of());
     return new HoldfastSessionRepository(
-        holdfast, properties, Duration.ofHours(1), getClass().getClassLoader());
+        holdfast,
+        properties,
+        SessionOwners.BY_NAME,
+        Duration.ofHours(1),
+        getClass().getClassLoader());
+  }
+
+  private HoldfastSession of(String principal) {
+    HoldfastSession session = sessions.createSession();
+    save(session, new TestingAuthenticationToken(principal, ""));
+    return session;
   }
 
   private HoldfastSession loggedIn(String id) {

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.holdfast.Holdfast;
+import dev.holdfast.junit.TestNode;
 import io.micrometer.tracing.Tracer;
 import io.micrometer.tracing.test.simple.SimpleCurrentTraceContext;
 import io.micrometer.tracing.test.simple.SimpleTracer;
@@ -21,9 +22,16 @@ import org.springframework.boot.actuate.health.Status;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
+import org.springframework.boot.testcontainers.service.connection.ServiceConnection;
+import org.springframework.context.annotation.Bean;
+import org.springframework.mock.env.MockEnvironment;
+import org.springframework.mock.web.MockHttpServletRequest;
+import org.springframework.mock.web.MockHttpServletResponse;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.session.SessionRepository;
+import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
+import org.springframework.session.web.http.CookieSerializer;
 
 class StarterTest extends WithNode {
   private WebApplicationContextRunner application() {
@@ -33,7 +41,8 @@ class StarterTest extends WithNode {
                 HoldfastAutoConfiguration.class,
                 HoldfastMonitoringAutoConfiguration.class,
                 HoldfastSecurityAutoConfiguration.class,
-                HoldfastSessionAutoConfiguration.class))
+                HoldfastSessionAutoConfiguration.class,
+                HoldfastTestNodeAutoConfiguration.class))
         .withPropertyValues(
             "holdfast.endpoints=" + node.endpoint(),
             "holdfast.realm=" + realm(),
@@ -78,6 +87,40 @@ class StarterTest extends WithNode {
                       .createSession()
                       .getMaxInactiveInterval());
             });
+  }
+
+  static class OwnNode {
+    @Bean
+    @ServiceConnection
+    TestNode node() {
+      return new TestNode();
+    }
+  }
+
+  @Test
+  void aServiceConnectionReplacesTheProperties() {
+    application()
+        .withUserConfiguration(OwnNode.class)
+        .run(
+            context -> {
+              assertThat(context.getBean(Holdfast.class).accounts().get("ada")).isEmpty();
+              var sessions = context.getBean(HoldfastSessionRepository.class);
+              var session = sessions.createSession();
+              sessions.save(session);
+              assertThat(sessions.findById(session.getId())).isNotNull();
+            });
+  }
+
+  @Test
+  void theCookieOfBoot4OutlastsTheBrowserIfAsked() {
+    var request = new MockHttpServletRequest();
+    var response = new MockHttpServletResponse();
+    request.setParameter("remember-me", "on");
+    new SpringSessionRememberMeServices().loginSuccess(request, response, null);
+    new HoldfastSessionAutoConfiguration.WithoutBootsModule()
+        .holdfastCookieSerializer(new MockEnvironment())
+        .writeCookieValue(new CookieSerializer.CookieValue(request, response, "id"));
+    assertThat(response.getHeader("Set-Cookie")).contains("Max-Age");
   }
 
   @Test

@@ -1,0 +1,54 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.HoldfastException;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
+
+/** What the starter has learnt during the HTTP request that this thread serves. */
+final class CurrentRequest {
+  static final ThreadLocal<CurrentRequest> OF_THREAD = new ThreadLocal<>();
+
+  /** The IDs of its sessions, by their keys. The cluster has only the keys. */
+  final Map<String, String> sessionIds = new ConcurrentHashMap<>();
+
+  private volatile HoldfastException outage;
+
+  /** Outside a request, nothing is remembered. */
+  static CurrentRequest get() {
+    return Objects.requireNonNullElseGet(OF_THREAD.get(), CurrentRequest::new);
+  }
+
+  static boolean isOutage(Throwable failure) {
+    return failure instanceof HoldfastException.Unavailable
+        || failure instanceof HoldfastException.OutcomeUnknown;
+  }
+
+  boolean hasMetOutage() {
+    return outage != null;
+  }
+
+  /** Fails at once after an outage, because Spring asks for the session again and again. */
+  <T> T call(Supplier<T> calls) {
+    if (outage != null) {
+      throw outage;
+    }
+    try {
+      return calls.get();
+    } catch (HoldfastException failure) {
+      if (isOutage(failure)) {
+        outage = failure;
+      }
+      throw failure;
+    }
+  }
+
+  void run(Runnable calls) {
+    call(
+        () -> {
+          calls.run();
+          return null;
+        });
+  }
+}
