@@ -1,5 +1,6 @@
 # Alerts for Prometheus: name this file in `rule_files`. The expressions work for one cluster. If a Prometheus server watches
-# several, give each cluster's targets a label, and aggregate by it. docs/monitoring.md says what to do about each alert.
+# several, give each a copy that selects its label `installation`, as the Helm chart does.
+# docs/monitoring.md says what to do about each alert.
 groups:
   - name: holdfast
     rules:
@@ -9,6 +10,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: No leader, so nothing can be written.
+
+      # The other rules are silent if no target is left.
+      - alert: HoldfastGone
+        expr: absent(holdfast_ready)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: No node reports metrics.
 
       - alert: HoldfastNodeNotReady
         expr: holdfast_ready == 0

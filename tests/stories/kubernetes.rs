@@ -150,6 +150,54 @@ fn each_region_gets_its_own_nodes_rules_and_alerts() {
 }
 
 #[test]
+fn another_installation_neither_raises_nor_silences_an_alert() {
+    let helm = match Helm::new(&["promtool"]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("another_installation_neither_raises_nor_silences_an_alert", &why),
+    };
+    let objects = helm.render("template", "region=eu");
+    let scraped = &named(&objects, "PodMonitor", "holdfast")["spec"]["podMetricsEndpoints"][0];
+    let label = &scraped["relabelings"][1];
+    assert_eq!(label["targetLabel"], "installation");
+    helm.write(
+        "rules.json",
+        &named(&objects, "PrometheusRule", "holdfast")["spec"].to_string(),
+    );
+    let stories = include_str!("kubernetes/alerts.yml").replace("OWN", text(&label["replacement"]));
+    helm.succeed(
+        "promtool",
+        &["test", "rules", &helm.write("alerts.yml", &stories)],
+    );
+}
+
+#[test]
+fn a_digest_labels_and_an_affinity_add_to_what_the_chart_sets() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("a_digest_labels_and_an_affinity_add_to_what_the_chart_sets", &why),
+    };
+    let digest = format!("sha256:{}", "a".repeat(64));
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let values = format!(
+        "image.digest={digest},commonLabels.team=id,commonLabels.app\\.kubernetes\\.io/name=mine,\
+         placement.affinity.podAntiAffinity.{required}[0].topologyKey=rack"
+    );
+    let objects = helm.render("template", &values);
+    for object in &objects {
+        let labels = &object["metadata"]["labels"];
+        assert!(
+            labels["team"] == "id" && labels["app.kubernetes.io/name"] == "holdfast",
+            "{object}"
+        );
+    }
+    let pod = &named(&objects, "StatefulSet", "holdfast-b")["spec"]["template"]["spec"];
+    assert!(text(&pod["containers"][0]["image"]).ends_with(&format!("@{digest}")));
+    let terms = list(&pod["affinity"]["podAntiAffinity"][required]);
+    let keys: Vec<&str> = terms.iter().map(|term| text(&term["topologyKey"])).collect();
+    assert_eq!(keys, ["rack", "kubernetes.io/hostname"]);
+}
+
+#[test]
 fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
     let helm = match Helm::new(&[]) {
         Ok(helm) => helm,

@@ -43,6 +43,8 @@ image:
   repository: ""
   # Default: the chart's appVersion.
   tag: ""
+  # Such as sha256:…. It decides which image runs, whatever the tag is.
+  digest: ""
   pullPolicy: ""
   pullSecrets: []
 
@@ -113,6 +115,8 @@ placement:
   zoneLabel: topology.kubernetes.io/zone
   onePerMachine: true
   nodeSelector: {}
+  # For nodes and jobs. onePerMachine adds to it.
+  affinity: {}
   tolerations: []
   priorityClassName: ""
 
@@ -121,6 +125,8 @@ podSecurityContext:
   runAsUser: 10001
   runAsGroup: 10001
   fsGroup: 10001
+# For all objects but pods and claims. They replace no label of the chart.
+commonLabels: {}
 # These apply to the pods of nodes and of jobs.
 podLabels: {}
 podAnnotations: {}

@@ -1,7 +1,8 @@
 {{/* What the pods of nodes and of jobs have in common. */}}
 
-{{/* Takes the root context and a zone, which may be empty. Gives fields of a pod. */}}
+{{/* Takes the root context, whether the pod is a node, and a zone, which may be empty. Gives fields of a pod. */}}
 {{- define "holdfast.pod" -}}
+{{- $isNode := index . 1 -}}
 {{- $zone := last . -}}
 {{- with first . -}}
 serviceAccountName: {{ .Release.Name }}
@@ -24,6 +25,17 @@ securityContext:
 {{- with $machines }}
 nodeSelector: {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- $affinity := deepCopy (.Values.placement.affinity | default dict) }}
+{{- if and $isNode .Values.placement.onePerMachine }}
+  {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+  {{- $nodes := dict "matchLabels" (include "holdfast.selector" . | fromYaml) }}
+  {{- $apart := $affinity.podAntiAffinity | default dict }}
+  {{- $terms := append (get $apart $required | default list) (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes) }}
+  {{- $_ := set $affinity "podAntiAffinity" (set $apart $required $terms) }}
+{{- end }}
+{{- with $affinity }}
+affinity: {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- with .Values.placement.tolerations }}
 tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
@@ -43,7 +55,8 @@ of the program's container. The last is `env`, so that the caller can continue t
 {{- define "holdfast.container" -}}
 {{- $values := (index . 0).Values -}}
 {{- $layout := index . 1 -}}
-image: {{ printf "%s:%s" $values.image.repository ($values.image.tag | default (index . 0).Chart.AppVersion) | quote }}
+{{- $image := printf "%s:%s" $values.image.repository ($values.image.tag | default (index . 0).Chart.AppVersion) -}}
+image: {{ list $image $values.image.digest | compact | join "@" | quote }}
 {{- with $values.image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}
@@ -169,7 +182,7 @@ template:
     {{- end }}
   spec:
     restartPolicy: Never
-    {{- include "holdfast.pod" (list $root ($job.group).zone) | nindent 4 }}
+    {{- include "holdfast.pod" (list $root false ($job.group).zone) | nindent 4 }}
     containers:
       - name: holdfast
         {{- with $job.command }}

@@ -51,16 +51,8 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      {{- include "holdfast.pod" (list . $group.zone) | nindent 6 }}
+      {{- include "holdfast.pod" (list . true $group.zone) | nindent 6 }}
       terminationGracePeriodSeconds: 60
-      {{- if .Values.placement.onePerMachine }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "holdfast.selector" . | nindent 18 }}
-      {{- end }}
       containers:
         - name: holdfast
           args: [serve, --config, /etc/holdfast/node.toml]

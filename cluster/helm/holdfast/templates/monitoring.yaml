@@ -11,8 +11,13 @@
 {{- range $layout.nodes }}
   {{- if and (ne .role "replica") (ne .region $layout.region) }}{{ $elsewhere = true }}{{ end }}
 {{- end }}
+{{- /* Each selector gets this release's label, or another cluster's leader would silence its alerts. */}}
+{{- $installation := printf "%s/%s" .Release.Namespace .Release.Name }}
+{{- $selected := printf "${1}{installation=%q,${2}}" $installation }}
 {{- range $group := $alerts.groups }}
   {{- range $group.rules }}
+    {{- $_ := set . "expr" (regexReplaceAll `\b(holdfast_\w+|up)\b(?:\{([^}]*)\})?` .expr $selected | replace ",}" "}") }}
+    {{- $_ := set .labels "installation" $installation }}
     {{- if and $elsewhere (eq .alert "HoldfastNoLeader") }}{{ $_ := set $group "rules" (without $group.rules .) }}{{ end }}
   {{- end }}
 {{- end }}
@@ -29,6 +34,7 @@ spec:
       # The rules expect this job, and name the instance in their messages.
       relabelings:
         - { action: replace, targetLabel: job, replacement: holdfast }
+        - { action: replace, targetLabel: installation, replacement: {{ quote $installation }} }
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
 ---
 apiVersion: monitoring.coreos.com/v1
