@@ -81,8 +81,9 @@
       <version>${boot.oldest}</version>
       <scope>provided</scope>
       <exclusions>
+        <!-- Its old release would replace Spring Boot's. -->
         <exclusion>
-          <groupId>*</groupId>
+          <groupId>org.slf4j</groupId>
           <artifactId>*</artifactId>
         </exclusion>
       </exclusions>
