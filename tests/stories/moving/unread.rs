@@ -84,3 +84,22 @@ async fn a_row_that_is_spoiled_after_the_switch_still_takes_changes() {
     site.until("SELECT banned FROM users WHERE id = 3").await;
     site.expect("verify --repair", 0, "").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
+    let Some(site) = small_shop("the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor").await
+    else {
+        return;
+    };
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql("UPDATE users SET email = '@' || email WHERE id IN (2, 4)");
+    site.expect("verify", 7, "unreadable").await;
+    site.expect("switch --accept 2,4", 0, "").await;
+    site.holdfast("account merge 1 2", 0, "").await;
+    site.holdfast("account merge 3 4", 0, "").await;
+    site.expect("verify", 7, "is merged into another").await;
+    site.holdfast("account purge 1 --reason asked", 0, "").await;
+    site.expect("back", 4, "open problems: 2").await;
+    assert_eq!(site.sql("SELECT array_agg(id ORDER BY id) FROM users"), "{3,4,5}");
+}

@@ -142,11 +142,6 @@ impl Session<'_> {
     ) -> Attempt<()> {
         let db = self.db;
         let (cursor, time) = (message.cursor.to_vec(), message.complete_time.map(time_text));
-        let ids: Vec<String> = message
-            .changes
-            .iter()
-            .map(|change| self.user_of(change))
-            .collect();
         let last = message
             .changes
             .iter()
@@ -158,6 +153,8 @@ impl Session<'_> {
             })
             .map(Witness::of_change);
         let withheld = self.withhold(&mut message.changes).await?;
+        let written = message.changes.iter().map(|change| self.user_of(change));
+        let ids: Vec<String> = written.chain(withheld.keys().cloned()).collect();
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
