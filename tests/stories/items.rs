@@ -66,9 +66,6 @@ async fn a_realm_is_copied_with_its_rules_accounts_and_items() {
         "[1,null]"
     );
 
-    let all = cli::run(&cluster, &["item", "list", "-", "tokens"]).await.stdout;
-    assert!(all.contains("ACCOUNT") && all.contains("bob"), "{all}");
-
     // As an editor on Windows saves it, with a line that has expired and one that is wrong.
     let lines = fs::read_to_string(cluster.path().join("items.jsonl")).unwrap();
     let old = json!({ "account_id": "ann", "collection": "notes", "key": "old", "json": "1", "expire_time": "2001-01-01T00:00:00Z" });
@@ -290,5 +287,23 @@ async fn an_import_brings_unique_keys_back_and_reports_those_of_other_accounts()
         )
         .await;
         assert_eq!(found["accountId"], owner);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_across_accounts_names_them() {
+    let cluster = Cluster::single().await;
+    let filling = [
+        "collection set tokens",
+        "account create --id bob",
+        "item add bob tokens n 1",
+    ];
+    succeeds(&cluster, &filling).await;
+    for account in ["-", "bob"] {
+        let table = cli::run(&cluster, &["item", "list", account]).await.stdout;
+        assert!(
+            table.contains("tokens") && table.contains("bob") == (account == "-"),
+            "{table}"
+        );
     }
 }
