@@ -7,8 +7,9 @@ import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
 
-/** The client as a bean. */
+/** The client as a bean, and what logins and sessions share. */
 @AutoConfiguration
 @EnableConfigurationProperties(HoldfastProperties.class)
 public class HoldfastAutoConfiguration {
@@ -18,5 +19,13 @@ public class HoldfastAutoConfiguration {
     Settings settings = properties.settings();
     customizers.orderedStream().forEach(one -> one.customize(settings));
     return settings.connect();
+  }
+
+  @Bean
+  @Lazy
+  SessionOwners holdfastSessionOwners(
+      Holdfast holdfast, HoldfastProperties properties, ObjectProvider<PrincipalAccounts> own) {
+    return new SessionOwners(
+        holdfast, properties.session(), own.getIfAvailable(() -> SessionOwners.BY_NAME));
   }
 }

@@ -4,20 +4,24 @@ import static org.springframework.security.web.context.HttpSessionSecurityContex
 
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpSession;
+import java.util.Optional;
 import org.springframework.security.access.AccessDeniedException;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.context.SecurityContext;
 
 /** Lets people change their own passwords. */
 public final class HoldfastPasswords {
   private final PasswordLogins logins;
+  private final PrincipalAccounts accounts;
 
-  HoldfastPasswords(PasswordLogins logins) {
+  HoldfastPasswords(PasswordLogins logins, PrincipalAccounts accounts) {
+    this.accounts = accounts;
     this.logins = logins;
   }
 
   /**
-   * Replaces the password of the request's principal, whose name must be the account's ID. The
-   * request's session goes on. The other sessions of a {@link HoldfastUser} end.
+   * Replaces the password of the request's principal. The request's session goes on. The other
+   * sessions of a {@link HoldfastUser} end.
    *
    * <p>It throws {@code BadCredentialsException} unless the old password would log in, and {@code
    * CompromisedPasswordException} if the new one has leaked.
@@ -31,7 +35,13 @@ public final class HoldfastPasswords {
     }
     // A read after the change would end the session.
     HttpSession session = request.getSession(false);
-    String id = request.getUserPrincipal().getName();
+    String name = request.getUserPrincipal().getName();
+    boolean isId =
+        request.getUserPrincipal() instanceof Authentication login
+            && login.getPrincipal() instanceof HoldfastUser;
+    String id =
+        (isId ? Optional.of(name) : accounts.accountOf(name))
+            .orElseThrow(() -> new AccessDeniedException("the principal has no account"));
     var stored = logins.change(id, oldPassword, newPassword);
     if (session != null
         && session.getAttribute(SPRING_SECURITY_CONTEXT_KEY) instanceof SecurityContext context

@@ -13,7 +13,7 @@ import org.springframework.util.function.SingletonSupplier;
 
 /**
  * Lets Spring Security check passwords against Holdfast, with the lockout and the second factors.
- * {@link DaoProviders} keeps a {@code UserDetailsService} from becoming a way around those.
+ * {@link CheckedProviders} keeps a {@code UserDetailsService} from becoming a way around those.
  */
 @AutoConfiguration(
     after = HoldfastAutoConfiguration.class,
@@ -44,12 +44,14 @@ public class HoldfastSecurityAutoConfiguration {
 
   @Bean
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
-  HoldfastPasswords holdfastPasswords(PasswordLogins logins) {
-    return new HoldfastPasswords(logins);
+  HoldfastPasswords holdfastPasswords(PasswordLogins logins, SessionOwners owners) {
+    return new HoldfastPasswords(logins, owners.accounts());
   }
 
   @Bean
-  static DaoProviders holdfastDaoProviders(ObjectProvider<PasswordLogins> logins) {
-    return new DaoProviders(SingletonSupplier.of(logins::getObject));
+  static CheckedProviders holdfastCheckedProviders(
+      ObjectProvider<PasswordLogins> logins, ObjectProvider<SessionOwners> owners) {
+    return new CheckedProviders(
+        SingletonSupplier.of(logins::getObject), SingletonSupplier.of(owners::getObject));
   }
 }

@@ -1,11 +1,9 @@
 package dev.holdfast.spring;
 
-import dev.holdfast.Holdfast;
 import jakarta.servlet.DispatcherType;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.Optional;
-import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -57,22 +55,12 @@ public class HoldfastSessionAutoConfiguration {
 
   @Bean
   HoldfastSessionRepository sessionRepository(
-      Holdfast holdfast,
-      ObjectProvider<PrincipalAccounts> accounts,
-      HoldfastProperties properties,
-      Environment environment,
-      ResourceLoader loader) {
+      SessionOwners owners, Environment environment, ResourceLoader loader) {
     Duration timeout =
         seconds(environment, "spring.session.timeout")
             .or(() -> seconds(environment, "server.servlet.session.timeout"))
             .orElse(MapSession.DEFAULT_MAX_INACTIVE_INTERVAL);
-    var sessions =
-        new HoldfastSessionRepository(
-            holdfast,
-            properties.session(),
-            accounts.getIfAvailable(() -> SessionOwners.BY_NAME),
-            timeout,
-            loader.getClassLoader());
+    var sessions = new HoldfastSessionRepository(owners, timeout, loader.getClassLoader());
     sessions.checkCollection();
     return sessions;
   }

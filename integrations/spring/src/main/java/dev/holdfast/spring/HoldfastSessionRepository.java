@@ -60,19 +60,14 @@ public final class HoldfastSessionRepository
   private final GuestAccount guests;
   private final SessionOwners owners;
 
-  HoldfastSessionRepository(
-      Holdfast holdfast,
-      HoldfastProperties.Sessions properties,
-      PrincipalAccounts accounts,
-      Duration timeout,
-      ClassLoader loader) {
-    this.holdfast = holdfast;
-    this.properties = properties;
+  HoldfastSessionRepository(SessionOwners owners, Duration timeout, ClassLoader loader) {
+    holdfast = owners.holdfast();
+    properties = owners.properties();
+    this.owners = owners;
     this.timeout = timeout;
     items = holdfast.items(properties.collection());
     codec = new SessionCodec(properties.allowedClasses(), loader);
     guests = new GuestAccount(holdfast, properties.guestAccount());
-    owners = new SessionOwners(holdfast, properties, accounts);
   }
 
   /** Ends all sessions of an account, in all processes. */

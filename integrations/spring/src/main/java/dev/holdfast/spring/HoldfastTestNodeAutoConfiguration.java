@@ -7,6 +7,7 @@ import dev.holdfast.junit.TestNode;
 import dev.holdfast.v1.Collection;
 import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.RealmServiceGrpc;
+import java.util.Optional;
 import java.util.UUID;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -31,6 +32,7 @@ public class HoldfastTestNodeAutoConfiguration {
       HoldfastProperties properties,
       ObjectProvider<SettingsCustomizer> customizers) {
     Settings settings = node.settings();
+    Optional.ofNullable(properties.timeout()).ifPresent(settings::timeout);
     customizers.orderedStream().forEach(one -> one.customize(settings));
     // No customizer may lead a test to a real cluster.
     settings.endpoints(node.endpoint()).adminEndpoints(node.adminEndpoint());

@@ -51,10 +51,15 @@ record SessionOwners(
     return Stream.concat(Stream.of(name), accounts.accountOf(name).stream())
         .distinct()
         .flatMap(id -> existing(id).stream())
-        .filter(id -> !isGuest(id));
+        .filter(id -> !isGuest(id) && revisionOf(id) > 0);
   }
 
-  /** For an absent account, the write fails. */
+  /** Whether the principal has an account that allows no session. */
+  boolean isBarred(String name) {
+    return accounts.accountOf(name).flatMap(this::existing).filter(id -> !mayGoOn(id)).isPresent();
+  }
+
+  /** 0 for the guest account, and for one that is absent or purged. */
   long revisionOf(String owner) {
     return isGuest(owner) ? 0 : holdfast.accounts().get(owner).map(Account::getRevision).orElse(0L);
   }
@@ -62,7 +67,7 @@ record SessionOwners(
   /** Returns the account's revision, or nothing if the session must end. */
   Optional<Long> check(OwnedItem found, SessionCodec.Decoded session) {
     // Each read checks the password, so a reset needs no second write that could fail.
-    if (!mayGoOn(found)
+    if (!(found.isActive() || properties.surviveLockout() && mayGoOn(found.accountId()))
         || userOf(session.values()).filter(user -> user.hasStalePassword(holdfast)).isPresent()) {
       return Optional.empty();
     }
@@ -102,18 +107,17 @@ record SessionOwners(
         : Optional.empty();
   }
 
-  private boolean mayGoOn(OwnedItem found) {
-    return found.isActive()
-        || properties.surviveLockout()
-            && holdfast
-                .logins()
-                .only()
-                .findById(found.accountId())
-                .filter(
-                    now ->
-                        now.isActive()
-                            || now.state() == AccountState.ACCOUNT_STATE_SUSPENDED
-                                && now.restrictions().equals(List.of("login_failures")))
-                .isPresent();
+  private boolean mayGoOn(String id) {
+    return holdfast
+        .logins()
+        .only()
+        .findById(id)
+        .filter(
+            now ->
+                now.isActive()
+                    || properties.surviveLockout()
+                        && now.state() == AccountState.ACCOUNT_STATE_SUSPENDED
+                        && now.restrictions().equals(List.of("login_failures")))
+        .isPresent();
   }
 }

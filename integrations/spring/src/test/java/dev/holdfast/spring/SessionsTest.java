@@ -255,6 +255,7 @@ class SessionsTest extends WithNode {
     List.of(early, signUp.getId(), viaKeycloak).forEach(id -> assertNull(sessions.findById(id)));
     command("account purge bob --reason asked");
     assertNull(sessions.findById(of("bob").getId()));
+    assertTrue(sessions.findByPrincipalName("bob").isEmpty());
   }
 
   @Test
@@ -291,9 +292,7 @@ class SessionsTest extends WithNode {
     var properties =
         new HoldfastProperties.Sessions(true, "sessions", guests, surviveLockout, List.of());
     return new HoldfastSessionRepository(
-        holdfast,
-        properties,
-        SessionOwners.BY_NAME,
+        new SessionOwners(holdfast, properties, SessionOwners.BY_NAME),
         Duration.ofHours(1),
         getClass().getClassLoader());
   }

@@ -2,6 +2,7 @@ package dev.holdfast.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.holdfast.Holdfast;
@@ -13,6 +14,8 @@ import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -28,6 +31,10 @@ import org.springframework.mock.env.MockEnvironment;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.mock.web.MockHttpServletResponse;
 import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.DisabledException;
+import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.RememberMeAuthenticationProvider;
+import org.springframework.security.authentication.RememberMeAuthenticationToken;
 import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.session.SessionRepository;
 import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
@@ -86,6 +93,29 @@ class StarterTest extends WithNode {
                       .getBean(HoldfastSessionRepository.class)
                       .createSession()
                       .getMaxInactiveInterval());
+            });
+  }
+
+  @Test
+  void aPrincipalWithAnotherNameChangesItsPasswordAndIsNotRememberedAfterABan() {
+    var remembered = new RememberMeAuthenticationToken("key", "ADA!", List.of());
+    var request = new MockHttpServletRequest();
+    request.setUserPrincipal(remembered);
+    application()
+        .withBean(PrincipalAccounts.class, () -> name -> Optional.of("ada"))
+        .withBean(
+            ProviderManager.class,
+            () -> new ProviderManager(new RememberMeAuthenticationProvider("key")))
+        .run(
+            context -> {
+              context.getBean(HoldfastPasswords.class).change(request, PASSWORD, "newer");
+              assertTrue(logIn("ada", "newer").isAuthenticated());
+              var manager = context.getBean(ProviderManager.class);
+              assertTrue(manager.authenticate(remembered).isAuthenticated());
+              for (String event : List.of("restrict ada fraud", "purge ada --reason asked")) {
+                command("account " + event);
+                assertThrows(DisabledException.class, () -> manager.authenticate(remembered));
+              }
             });
   }
 

@@ -13,6 +13,7 @@ import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationManagerResolver;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.RememberMeAuthenticationProvider;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
@@ -22,13 +23,14 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Puts a {@link CheckedDaoProvider} in the place of each {@code DaoAuthenticationProvider}.
+ * Puts a {@link CheckedDaoProvider} in the place of each {@code DaoAuthenticationProvider}, and
+ * does the same with {@link CheckedRememberMe}.
  *
- * <p>That provider compares a hash and nothing else. Spring makes one from a {@code
+ * <p>A DAO provider compares a hash and nothing else. Spring makes one from a {@code
  * UserDetailsService}, and may then ask it before the starter's provider, after it, or alone.
  * Spring Security shows the managers and filters that it builds to post-processors, like beans.
  */
-final class DaoProviders implements BeanPostProcessor {
+final class CheckedProviders implements BeanPostProcessor {
   /** An application without a web server may lack the class. */
   private static final Class<?> FILTER =
       ClassUtils.isPresent("jakarta.servlet.Filter", null)
@@ -36,8 +38,10 @@ final class DaoProviders implements BeanPostProcessor {
           : Void.class;
 
   private final Supplier<PasswordLogins> logins;
+  private final Supplier<SessionOwners> owners;
 
-  DaoProviders(Supplier<PasswordLogins> logins) {
+  CheckedProviders(Supplier<PasswordLogins> logins, Supplier<SessionOwners> owners) {
+    this.owners = owners;
     this.logins = logins;
   }
 
@@ -61,7 +65,9 @@ final class DaoProviders implements BeanPostProcessor {
   /** Follows the fields of Spring's classes, because few of its wrappers have getters. */
   private void replaceIn(Object part, Set<Object> seen) {
     if (part instanceof List<?> parts) {
-      parts.stream().filter(DaoProviders::leadsToProviders).forEach(one -> replaceIn(one, seen));
+      parts.stream()
+          .filter(CheckedProviders::leadsToProviders)
+          .forEach(one -> replaceIn(one, seen));
     }
     if (!leadsToProviders(part) || !seen.add(part)) {
       return;
@@ -84,6 +90,9 @@ final class DaoProviders implements BeanPostProcessor {
 
   /** A subclass is the application's own check, which may ask for a second factor. */
   private AuthenticationProvider checked(AuthenticationProvider provider) {
+    if (provider.getClass() == RememberMeAuthenticationProvider.class) {
+      return new CheckedRememberMe((RememberMeAuthenticationProvider) provider, owners);
+    }
     if (provider.getClass() != DaoAuthenticationProvider.class) {
       return provider;
     }
