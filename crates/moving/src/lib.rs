@@ -33,6 +33,7 @@ mod force;
 mod ids;
 mod importer;
 mod loader;
+mod merged;
 mod pooler;
 mod problems;
 mod put_back;

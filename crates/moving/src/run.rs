@@ -343,6 +343,7 @@ impl Session<'_> {
             }
         }
         unread::keep_kinds(self.db, &mut found, is_switched).await?;
+        Box::pin(self.name_merged(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await
     }
 

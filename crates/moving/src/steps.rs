@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 use crate::session::{Lock, require_run};
 use crate::state::{HELD_UP, Phase, State};
 use crate::status::POSITION_LOST;
-use crate::{Attempt, Move, POLL, catalog, once, problems, realm, refusal, timeline};
+use crate::{Attempt, Move, POLL, catalog, merged, once, problems, realm, refusal, timeline};
 
 const VERIFIES_FIRST: &str = "the verification is void, so all users are compared first";
 const MAY_BE_NEWER: &str = "the realm may have changes that the source lacks";
@@ -76,6 +76,7 @@ impl Move {
                         (self.notify)(VERIFIES_FIRST);
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
+                    merged::refuse_acceptance(&db).await?;
                     session.lasting_problems().await?.require_none()?;
                     self.enter(&db, state, Phase::Closing).await?;
                 }

@@ -4,7 +4,7 @@
 //! change back could remove it. So the row stays as it is, until its account is equal to it or is
 //! purged. The user's problem records that, and keeps its kind for as long.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use holdfast_client::v1;
 use tokio_postgres::Client;
@@ -21,9 +21,6 @@ const PASSKEY_TAKEN: &str = "has a passkey with this id";
 
 const NEVER_GOT: &str = "the account never got this row";
 
-/// No change of a merged account reports its erasure, so this detail stays to find its row.
-const MERGED: &str = "the account never got this row, and is merged into another";
-
 /// Begins the difference of a row that was readable at the switch.
 const SPOILED: &str = "the row no longer makes an account";
 
@@ -31,24 +28,21 @@ const SPOILED: &str = "the row no longer makes an account";
 pub(crate) const MAY_BE_NEWER: &str =
     "the row may lack later changes of the account, such as a ban, so repeat them in the row";
 
-/// The details of problems, by their users.
-pub(crate) type Details = BTreeMap<String, String>;
-
 /// SQL for whether a problem is that of such a row.
 pub(crate) fn is_unread() -> String {
     format!("(kind = '{UNREADABLE}' OR kind = '{COLLISION}' AND strpos(detail, '{PASSKEY_TAKEN}') > 0)")
 }
 
-async fn among(db: &Client, ids: &[String]) -> Attempt<Details> {
+async fn among(db: &Client, ids: &[String]) -> Attempt<BTreeSet<String>> {
     let sql = format!(
-        "SELECT user_id, detail FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {}",
+        "SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {}",
         is_unread()
     );
     Ok(db
         .query(&sql, &[&ids])
         .await?
         .iter()
-        .map(|row| (row.get(0), row.get(1)))
+        .map(|row| row.get(0))
         .collect())
 }
 
@@ -66,10 +60,9 @@ pub(crate) async fn keep_kinds(db: &Client, found: &mut [Problem], is_switched: 
     } in found
     {
         let is_rejected = kind == UNREADABLE || kind == COLLISION && detail.contains(PASSKEY_TAKEN);
-        (*kind, *detail) = match unread.get(user_id) {
-            Some(old) if old == MERGED => (UNREADABLE.into(), MERGED.into()),
-            Some(_) if kind == DIFFERS => (UNREADABLE.into(), format!("{NEVER_GOT} (differs: {detail})")),
-            None if is_rejected && is_switched => (DIFFERS.into(), format!("{SPOILED}: {detail}")),
+        (*kind, *detail) = match unread.contains(user_id) {
+            true if kind == DIFFERS => (UNREADABLE.into(), format!("{NEVER_GOT} (differs: {detail})")),
+            false if is_rejected && is_switched => (DIFFERS.into(), format!("{SPOILED}: {detail}")),
             _ => continue,
         };
     }
@@ -78,76 +71,36 @@ pub(crate) async fn keep_kinds(db: &Client, found: &mut [Problem], is_switched: 
 
 /// Opens a problem for each user whose change was `withheld`. Of the `changed` users, it also
 /// reopens those with spoiled rows, because no comparison shows whether these took the change.
-pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &Details) -> Attempt<()> {
+pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String]) -> Attempt<()> {
     let sql = format!(
         "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
-                          WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND starts_with(detail, $4))
-         INSERT INTO holdfast_move.problems (user_id, detail, kind, try_time)
-         SELECT *, '{UNREADABLE}', {HELD} FROM unnest($2::text[], $3::text[])
-         ON CONFLICT (user_id) DO UPDATE
-         SET kind = excluded.kind, detail = excluded.detail, accepted = false, try_time = {HELD}"
+                          WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND starts_with(detail, $5))
+         INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
+         SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {HELD}
+         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {HELD}"
     );
-    let (ids, details): (Vec<_>, Vec<_>) = withheld.iter().unzip();
-    db.execute(&sql, &[&changed, &ids, &details, &SPOILED]).await?;
+    db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_GOT, &SPOILED])
+        .await?;
     Ok(())
 }
 
-fn state_of(change: &v1::AccountChange) -> Option<v1::AccountState> {
-    change.account.as_ref().map(v1::Account::state)
-}
-
 impl Session<'_> {
-    /// Removes the changes that must not reach their rows, and returns their problems. Adds the
-    /// merges that a purge among the changes has made final.
-    pub(crate) async fn withhold(&self, changes: &mut Vec<v1::AccountChange>) -> Attempt<Details> {
-        use v1::AccountState::{Deleted, Merged};
+    /// Removes the changes that must not reach their rows, and returns them.
+    pub(crate) async fn withhold(
+        &self,
+        changes: &mut Vec<v1::AccountChange>,
+    ) -> Attempt<Vec<v1::AccountChange>> {
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
-        let mut unread: BTreeSet<String> = among(self.db, &ids).await?.into_keys().collect();
+        let mut unread = among(self.db, &ids).await?;
         // A standby may have missed the problem. The survivor of a merge has none yet.
         for (change, id) in changes.iter().zip(ids) {
             let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
             unread.extend(restrictions.any(|one| one.code == RESTRICTION).then_some(id));
         }
-        let (mut withheld, mut merged) = (Details::new(), BTreeSet::new());
-        for change in changes.extract_if(.., |change| {
-            state_of(change).is_some_and(|state| state != Deleted) && unread.contains(&self.user_of(change))
-        }) {
-            let (id, is_merged) = (self.user_of(&change), state_of(&change) == Some(Merged));
-            merged.extend(is_merged.then(|| id.clone()));
-            withheld.insert(id, if is_merged { MERGED } else { NEVER_GOT }.to_owned());
-        }
-        if changes.iter().any(|change| state_of(change) == Some(Deleted)) {
-            let sql = "SELECT user_id FROM holdfast_move.problems WHERE kind = $1 AND detail = $2";
-            let rows = self.db.query(sql, &[&UNREADABLE, &MERGED]).await?;
-            merged.extend(rows.iter().map(|row| row.get(0)));
-        }
-        for id in merged {
-            changes.extend(Box::pin(self.erased_with_survivor(&id)).await?);
-        }
-        Ok(withheld)
-    }
-
-    /// The merge of this account, if its last survivor is purged.
-    async fn erased_with_survivor(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
-        let (mut name, mut merge) = (format!("{}/accounts/{id}", self.of.realm), None);
-        while !name.is_empty() {
-            let request = v1::GetAccountRequest {
-                name,
-                ..Default::default()
-            };
-            let account = match self.of.client.get_account(request, &self.of.call).await {
-                Err(error) if error.reason == "ACCOUNT_PURGED" => return Ok(merge),
-                // A restored cluster may lack it. The problem stays.
-                Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => break,
-                found => found?.account.unwrap_or_default(),
-            };
-            name = account.merged_into.clone();
-            merge.get_or_insert(v1::AccountChange {
-                name: account.name.clone(),
-                account: Some(account),
-                ..Default::default()
-            });
-        }
-        Ok(None)
+        let withheld = changes.extract_if(.., |change| {
+            let lives = |account: &v1::Account| account.state() != v1::AccountState::Deleted;
+            change.account.as_ref().is_some_and(lives) && unread.contains(&self.user_of(change))
+        });
+        Ok(withheld.collect())
     }
 }

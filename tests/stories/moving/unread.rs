@@ -102,4 +102,12 @@ async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
     site.holdfast("account purge 1 --reason asked", 0, "").await;
     site.expect("back", 4, "open problems: 2").await;
     assert_eq!(site.sql("SELECT array_agg(id ORDER BY id) FROM users"), "{3,4,5}");
+
+    site.expect("back --accept 3,4", 4, "is merged into another")
+        .await;
+    site.expect("back --force", 0, "").await;
+    site.expect("verify --repair", 7, "is merged into another").await;
+    site.expect("switch --accept 4", 0, "").await;
+    site.holdfast("account purge 3 --reason asked", 0, "").await;
+    site.until("SELECT array_agg(id) = '{5}' FROM users").await;
 }

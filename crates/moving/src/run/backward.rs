@@ -153,8 +153,10 @@ impl Session<'_> {
             })
             .map(Witness::of_change);
         let withheld = self.withhold(&mut message.changes).await?;
+        self.add_erased(&mut message.changes, &withheld).await?;
+        let withheld: Vec<String> = withheld.iter().map(|change| self.user_of(change)).collect();
         let written = message.changes.iter().map(|change| self.user_of(change));
-        let ids: Vec<String> = written.chain(withheld.keys().cloned()).collect();
+        let ids: Vec<String> = written.chain(withheld.clone()).collect();
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz

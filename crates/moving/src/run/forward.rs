@@ -241,6 +241,10 @@ impl Forward<'_> {
                 Box::pin(self.session.free_passkeys(&user.item)).await?;
             }
         }
+        // Reads would slow the copy down, and a verification follows it.
+        if state.is_copied {
+            Box::pin(self.session.name_merged(&mut found)).await?;
+        }
         problems::store(self.session.db, users, &found, true).await
     }
 

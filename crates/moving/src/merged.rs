@@ -1,0 +1,103 @@
+//! Rows whose accounts are merged into others. Such a row is left if it is [unread](crate::unread),
+//! or after a forced return.
+//!
+//! Only the survivor's purge reports that the person is erased. So the row's problem has a fixed
+//! detail, by which that purge finds it.
+
+use std::collections::BTreeSet;
+
+use holdfast_client::v1;
+use holdfast_client::v1::AccountState::{Deleted, Merged};
+use holdfast_types::AccountId;
+use tokio_postgres::Client;
+
+use crate::Attempt;
+use crate::problems::{Problem, UNREADABLE};
+use crate::session::Session;
+
+const MERGED: &str = "its account is merged into another, so a return needs that undone, or the row deleted";
+
+/// How many accounts one call reads.
+const BATCH: usize = 100;
+
+/// A mirror cannot write a merged account. Undoing the merge later would not bring the row's bans.
+pub(crate) async fn refuse_acceptance(db: &Client) -> Attempt<()> {
+    let sql = "UPDATE holdfast_move.problems SET accepted = false WHERE detail = $1";
+    Ok(db.execute(sql, &[&MERGED]).await.map(drop)?)
+}
+
+fn has_state(change: &v1::AccountChange, state: v1::AccountState) -> bool {
+    change
+        .account
+        .as_ref()
+        .is_some_and(|account| account.state() == state)
+}
+
+impl Session<'_> {
+    /// Gives the problems of such rows their detail.
+    pub(crate) async fn name_merged(&self, found: &mut [Problem]) -> Attempt<()> {
+        let Session { of, view, .. } = self;
+        let may_be_merged =
+            |one: &&mut Problem| one.kind == UNREADABLE && AccountId::new(one.user_id.as_str()).is_ok();
+        for some in Vec::from_iter(found.iter_mut().filter(may_be_merged)).chunks_mut(BATCH) {
+            let names = some
+                .iter()
+                .map(|one| format!("{}/accounts/{}", of.realm, one.user_id));
+            let request = v1::BatchGetAccountsRequest {
+                parent: of.realm.clone(),
+                names: names.collect(),
+                ..Default::default()
+            };
+            let accounts = of.client.batch_get_accounts(request, &of.call).await?.accounts;
+            let merged = accounts.iter().filter(|one| one.state() == Merged);
+            let merged: BTreeSet<String> = merged.map(|one| view.spelled(&one.account_id)).collect();
+            for problem in some.iter_mut().filter(|one| merged.contains(&one.user_id)) {
+                problem.detail = MERGED.to_owned();
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the merges whose survivors are purged, so that their rows are deleted.
+    pub(crate) async fn add_erased(
+        &self,
+        changes: &mut Vec<v1::AccountChange>,
+        withheld: &[v1::AccountChange],
+    ) -> Attempt<()> {
+        let merges = withheld.iter().filter(|change| has_state(change, Merged));
+        let mut ids: BTreeSet<String> = merges.map(|change| self.user_of(change)).collect();
+        if changes.iter().any(|change| has_state(change, Deleted)) {
+            let sql = "SELECT user_id FROM holdfast_move.problems WHERE kind = $1 AND detail = $2";
+            let rows = self.db.query(sql, &[&UNREADABLE, &MERGED]).await?;
+            ids.extend(rows.iter().map(|row| row.get(0)));
+        }
+        for id in ids {
+            changes.extend(Box::pin(self.erased_with_survivor(&id)).await?);
+        }
+        Ok(())
+    }
+
+    /// The merge of this account, if its last survivor is purged.
+    async fn erased_with_survivor(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
+        let (mut name, mut merge) = (format!("{}/accounts/{id}", self.of.realm), None);
+        while !name.is_empty() {
+            let request = v1::GetAccountRequest {
+                name,
+                ..Default::default()
+            };
+            let account = match self.of.client.get_account(request, &self.of.call).await {
+                Err(error) if error.reason == "ACCOUNT_PURGED" => return Ok(merge),
+                // A restored cluster may lack it. The problem stays.
+                Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => break,
+                found => found?.account.unwrap_or_default(),
+            };
+            name = account.merged_into.clone();
+            merge.get_or_insert(v1::AccountChange {
+                name: account.name.clone(),
+                account: Some(account),
+                ..Default::default()
+            });
+        }
+        Ok(None)
+    }
+}
