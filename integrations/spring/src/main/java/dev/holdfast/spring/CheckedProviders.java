@@ -13,7 +13,6 @@ import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationManagerResolver;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
-import org.springframework.security.authentication.RememberMeAuthenticationProvider;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
@@ -24,7 +23,7 @@ import org.springframework.util.ReflectionUtils;
 
 /**
  * Puts a {@link CheckedDaoProvider} in the place of each {@code DaoAuthenticationProvider}, and
- * does the same with {@link CheckedRememberMe}.
+ * gives managers {@link CheckedTokens}.
  *
  * <p>A DAO provider compares a hash and nothing else. Spring makes one from a {@code
  * UserDetailsService}, and may then ask it before the starter's provider, after it, or alone.
@@ -74,7 +73,7 @@ final class CheckedProviders implements BeanPostProcessor {
     }
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
-      providers.replaceAll(this::checked);
+      providers.replaceAll(one -> CheckedTokens.ifNeeded(checked(one), owners));
       if (!providers.equals(manager.getProviders())) {
         new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
       }
@@ -90,9 +89,6 @@ final class CheckedProviders implements BeanPostProcessor {
 
   /** A subclass is the application's own check, which may ask for a second factor. */
   private AuthenticationProvider checked(AuthenticationProvider provider) {
-    if (provider.getClass() == RememberMeAuthenticationProvider.class) {
-      return new CheckedRememberMe((RememberMeAuthenticationProvider) provider, owners);
-    }
     if (provider.getClass() != DaoAuthenticationProvider.class) {
       return provider;
     }

@@ -41,6 +41,7 @@ final class SessionCodec {
           Map.entry("java.", "lang.* math.* time.** net.URI net.URL sql.Date sql.Time*"),
           Map.entry("java.util.", "* concurrent.**"),
           Map.entry("jakarta.validation.", "constraints.Pattern$Flag"),
+          Map.entry("org.hibernate.validator.", "constraints.**"),
           Map.entry("sun.util.calendar.", "ZoneInfo"),
           Map.entry("net.minidev.json.", "JSONArray JSONObject"),
           Map.entry(

@@ -51,7 +51,10 @@ record SessionOwners(
     return Stream.concat(Stream.of(name), accounts.accountOf(name).stream())
         .distinct()
         .flatMap(id -> existing(id).stream())
-        .filter(id -> !isGuest(id) && revisionOf(id) > 0);
+        .flatMap(id -> holdfast.accounts().get(id).stream())
+        .filter(account -> account.getState() != AccountState.ACCOUNT_STATE_MERGED)
+        .map(Account::getAccountId)
+        .filter(id -> !isGuest(id));
   }
 
   /** Whether the principal has an account that allows no session. */

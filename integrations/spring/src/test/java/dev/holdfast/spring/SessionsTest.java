@@ -129,6 +129,7 @@ class SessionsTest extends WithNode {
       command("account " + event.formatted(id));
       late.setAttribute("late", true);
       sessions.save(late);
+      assertTrue(sessions.findByPrincipalName(id).isEmpty(), event);
       assertNull(sessions.findById(late.getId()), event);
       assertEquals(Optional.empty(), holdfast.items("sessions").lookup(late.stored().key()));
     }

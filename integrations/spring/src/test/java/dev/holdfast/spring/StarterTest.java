@@ -35,7 +35,12 @@ import org.springframework.security.authentication.DisabledException;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.RememberMeAuthenticationProvider;
 import org.springframework.security.authentication.RememberMeAuthenticationToken;
+import org.springframework.security.authentication.ott.GenerateOneTimeTokenRequest;
+import org.springframework.security.authentication.ott.InMemoryOneTimeTokenService;
+import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationProvider;
+import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationToken;
 import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.security.core.userdetails.User;
 import org.springframework.session.SessionRepository;
 import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
 import org.springframework.session.web.http.CookieSerializer;
@@ -97,15 +102,17 @@ class StarterTest extends WithNode {
   }
 
   @Test
-  void aPrincipalWithAnotherNameChangesItsPasswordAndIsNotRememberedAfterABan() {
+  void aPrincipalWithAnotherNameChangesItsPasswordAndNoTokenAdmitsItAfterABan() {
     var remembered = new RememberMeAuthenticationToken("key", "ADA!", List.of());
     var request = new MockHttpServletRequest();
     request.setUserPrincipal(remembered);
+    var tokens = new InMemoryOneTimeTokenService();
+    var links = new OneTimeTokenAuthenticationProvider(tokens, id -> new User(id, "", List.of()));
     application()
         .withBean(PrincipalAccounts.class, () -> name -> Optional.of("ada"))
         .withBean(
             ProviderManager.class,
-            () -> new ProviderManager(new RememberMeAuthenticationProvider("key")))
+            () -> new ProviderManager(new RememberMeAuthenticationProvider("key"), links))
         .run(
             context -> {
               context.getBean(HoldfastPasswords.class).change(request, PASSWORD, "newer");
@@ -115,6 +122,9 @@ class StarterTest extends WithNode {
               for (String event : List.of("restrict ada fraud", "purge ada --reason asked")) {
                 command("account " + event);
                 assertThrows(DisabledException.class, () -> manager.authenticate(remembered));
+                var sent = tokens.generate(new GenerateOneTimeTokenRequest("ADA!"));
+                var link = new OneTimeTokenAuthenticationToken(sent.getTokenValue());
+                assertThrows(DisabledException.class, () -> manager.authenticate(link));
               }
             });
   }
