@@ -15,7 +15,8 @@ use crate::Attempt;
 use crate::problems::{Problem, UNREADABLE};
 use crate::session::Session;
 
-const MERGED: &str = "its account is merged into another, so a return needs that undone, or the row deleted";
+const MERGED: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
+     merge, or give the survivor the row's bans and delete the row";
 
 /// How many accounts one call reads.
 const BATCH: usize = 100;

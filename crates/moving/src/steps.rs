@@ -35,6 +35,7 @@ impl Move {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));
                     }
                     Box::pin(session.try_put_back()).await?;
+                    merged::refuse_acceptance(&db).await?;
                     session.lasting_problems().await?.require_none()?;
                     Phase::Fenced
                 }
