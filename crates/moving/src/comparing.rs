@@ -18,6 +18,9 @@ const STREAMS_MAX: usize = 8;
 
 impl Session<'_> {
     /// The pages of the view with their results, in order.
+    ///
+    /// Between two pages, the caller must not wait for this connection. Its answer would stand
+    /// behind the rows of a later page, which are read only while the stream is polled.
     pub(crate) fn compared_pages(&self) -> impl Stream<Item = Attempt<(Users, Results)>> + Unpin {
         let Session { db, view, of } = self;
         let pages = stream::try_unfold(Some(None::<String>), move |after| async move {

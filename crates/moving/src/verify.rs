@@ -185,11 +185,12 @@ impl Session<'_> {
         self.require_ids().await?;
         let estimate = view.estimate(db).await?;
         let (mut users, mut doubted) = (0, 0);
+        let for_doubts = self.of.connect().await?;
         let mut pages = self.compared_pages();
         while let Some((page, results)) = pages.try_next().await? {
             let found = problems::of(&page, &results);
             let ids: Vec<String> = found.into_iter().map(|problem| problem.user_id).collect();
-            queue::add(db, &ids, !repair).await?;
+            queue::add(&for_doubts, &ids, !repair).await?;
             users += page.len() as u64;
             doubted += ids.len() as u64;
             progress(users, estimate);

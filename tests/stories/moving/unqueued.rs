@@ -4,7 +4,7 @@ use std::process::Command;
 
 use holdfast_tests::cluster::Cluster;
 
-use super::site::Site;
+use super::site::{Site, small_shop};
 use crate::clients::run;
 
 const THROUGH_FUNCTIONS: &str = "
@@ -206,4 +206,20 @@ async fn a_row_keeps_the_credentials_that_its_account_never_got() {
     site.expect("verify --repair", 7, "unreadable").await;
     assert_eq!(hashes(), before);
     assert_eq!(site.sql("SELECT banned FROM users WHERE id = 6"), "t");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_verification_queues_doubts_while_it_reads_later_pages() {
+    let Some(site) = small_shop("a_verification_queues_doubts_while_it_reads_later_pages").await else {
+        return;
+    };
+    // The view is slower than the comparison, so a page is always on its way.
+    let slow = "CASE WHEN id % 2000 = 0 THEN name || pg_sleep(2) ELSE name END AS display_name";
+    let sql = include_str!("../../../examples/moving/move.sql").replace("CREATE ", "CREATE OR REPLACE ");
+    site.sql("INSERT INTO users (name) SELECT md5(n::text) FROM generate_series(1, 6000) n");
+    site.sql("UPDATE users SET email = 'bad' || id WHERE id % 1000 = 1; DELETE FROM holdfast_move.queue");
+    let _run = site.spawn("run");
+    site.until("SELECT is_copied FROM holdfast_move.state").await;
+    site.sql(&sql.replace("name AS display_name", slow));
+    site.expect("verify", 7, "6001").await;
 }
