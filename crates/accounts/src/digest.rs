@@ -106,8 +106,8 @@ impl Hash {
             Operation::Transact(transaction) => self.transaction(transaction),
             Operation::Mirror(mirroring) => self.mirroring(&mirroring.row),
             Operation::Privacy(change) => self.privacy(change),
-            // It has no request id, so its digest is never stored.
-            Operation::Tidy(_) => self.tag(41),
+            // These have no request id, so their digest is never stored.
+            Operation::Tidy(_) | Operation::Expire(_) => self.tag(41),
         }
     }
 

@@ -14,8 +14,8 @@ use crate::check::Check;
 use crate::items::Ledger;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
-    ChangeKind, Claim, Context, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request, Right, Row,
-    RowKey, Versioned, View, kind,
+    ChangeKind, Claim, Context, ItemKey, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request,
+    Right, Row, RowKey, Versioned, View, kind,
 };
 
 pub(crate) use losses::Loser;
@@ -129,7 +129,7 @@ pub(crate) struct Draft<'a, V: View> {
     pub(crate) protective_bytes: i64,
     /// See [`Plan::valid_until`].
     pub(crate) valid_until: Option<Millis>,
-    pub(crate) taken: Option<Item>,
+    pub(crate) taken: Vec<(ItemKey, Item)>,
     /// See [`Plan::credentials_ignored`].
     pub(crate) credentials_ignored: u32,
 }
@@ -151,7 +151,7 @@ impl<'a, V: View> Draft<'a, V> {
             ledger: Ledger::default(),
             protective_bytes: 0,
             valid_until: None,
-            taken: None,
+            taken: Vec::new(),
             credentials_ignored: 0,
         }
     }
@@ -366,7 +366,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.protective_bytes = 0;
         self.erasures.clear();
         self.ledger = Ledger::default();
-        self.taken = None;
+        self.taken.clear();
     }
 
     /// The plan without events and the resulting account, which the caller adds.

@@ -131,6 +131,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Lifecycle(change) => operation::lifecycle(draft, change),
         Operation::Transact(transaction) => operation::transact(draft, transaction),
         Operation::Tidy(step) => operation::tidy(draft, step),
+        Operation::Expire(step) => operation::expire(draft, step),
         Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,

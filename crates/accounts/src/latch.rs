@@ -67,6 +67,7 @@ pub fn latch_keys(request: &Request, config: &RealmConfig) -> Vec<RowKey> {
         | Operation::Lifecycle(_)
         | Operation::Transact(_)
         | Operation::Tidy(_)
+        | Operation::Expire(_)
         | Operation::Mirror(_)
         | Operation::Privacy(_) => {}
     }

@@ -82,8 +82,8 @@ pub use digest::digest;
 pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange};
 pub use items::{
-    Found, Keyed, as_it_was_taken, find_inventory, find_item, is_listed, item_bytes, key_claim, key_home,
-    look_up_item, needs_tidying,
+    Found, Keyed, find_inventory, find_item, is_listed, item_bytes, key_claim, key_home, look_up_item,
+    needs_tidying, taken_by,
 };
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
@@ -97,14 +97,14 @@ pub use plan::{Context, EvaluateError, Evaluation, Plan, Right};
 pub use realm::{check_config, is_attribute_name, is_collection_name, renames_claims};
 pub use record::{Claim, ClaimState, DueAction, ImportAction, ItemsDone, Outcome, PartDone, RequestRecord};
 pub use request::{
-    ChangeIdentifiers, CredentialTimes, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
+    ChangeIdentifiers, CredentialTimes, Expire, Expiry, ExportedForm, IdentifierChange, IdentifierOperation,
     IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login,
     Lost, Mirroring, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
     NewVerification, NewVerificationCode, Operation, Part, Past, Privacy, Redemption, Reinstatement,
     ReplaceCredential, Request, SourceRow, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
 };
 pub use retention::{Expired, expired, expired_attributes};
-pub use rows::{DueKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};
+pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::{record_bytes, usage_of};

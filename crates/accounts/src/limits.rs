@@ -91,6 +91,8 @@ pub const VERIFICATION_CODES_MAX: usize = 32;
 pub const VERIFICATION_CODE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86_400_000;
 /// Collections of a realm.
 pub const COLLECTIONS_MAX: usize = 100;
+/// The most items in a collection of the realm, unless its rules say otherwise.
+pub const REALM_ITEMS_MAX: u64 = 1_000_000_000;
 /// Callers that a collection names.
 pub const COLLECTION_CALLERS_MAX: usize = 32;
 /// Callers with a share of their own in a realm.

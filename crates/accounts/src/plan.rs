@@ -6,7 +6,7 @@ use holdfast_types::{
     Account, ClockDoubt, Erasure, Expect, Item, Millis, Payer, Realm, Rejection, Stamp, Usage,
 };
 
-use crate::{ChangeEvent, Outcome, RequestRecord, Row, RowKey};
+use crate::{ChangeEvent, ItemKey, Outcome, RequestRecord, Row, RowKey};
 
 /// The rules and the time for evaluating a request.
 #[derive(Debug, Clone, Copy)]
@@ -64,8 +64,8 @@ pub struct Plan {
     pub erasures: Vec<Erasure>,
     /// The plan is wrong once the log clock has reached this time, because an item expires then.
     pub valid_until: Option<Millis>,
-    /// The item that the request takes.
-    pub taken: Option<Item>,
+    /// The items that the request takes, in its order.
+    pub taken: Vec<(ItemKey, Item)>,
     /// How many credentials of an import's item are left out, because the account has newer ones.
     pub credentials_ignored: u32,
 }

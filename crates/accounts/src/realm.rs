@@ -1,6 +1,6 @@
 //! Checks the rules of a realm.
 
-use holdfast_types::{FieldViolation, IdentifierKind, RealmConfig};
+use holdfast_types::{Collection, FieldViolation, IdentifierKind, RealmConfig};
 
 use crate::limits::{
     CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
@@ -16,7 +16,27 @@ const MINUTE_MS: u64 = 60_000;
 /// the public `Realm` message.
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
     let checks = of_accounts(config).into_iter().chain(of_lists(config));
-    checks.filter_map(violation).collect()
+    let collections = config.collections.iter().filter_map(of_collection);
+    checks.filter_map(violation).chain(collections).collect()
+}
+
+/// What is wrong with a collection of the realm.
+fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
+    const LIFETIME: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
+        items; if none is about a person, declare `no_personal_data` instead";
+    let (field, why) = match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {
+        _ if rules.unique_keys => (
+            "unique_keys",
+            "is only for items of accounts; the realm has each key once anyway",
+        ),
+        (None, false) => ("default_ttl", LIFETIME),
+        (Some(max), _) if rules.default_ttl_ms > Some(max) => ("default_ttl", "must be at most `ttl_max`"),
+        _ => return None,
+    };
+    Some(FieldViolation::new(
+        format!("realm.config.collections[\"{name}\"].{field}"),
+        why,
+    ))
 }
 
 /// Whether a field is valid, its name, and its rule.

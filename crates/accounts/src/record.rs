@@ -128,4 +128,6 @@ pub enum DueAction {
     EndMerge,
     /// Items of the account are removed or moved ([`crate::Operation::Tidy`]).
     TidyItems,
+    /// Expired items of the realm are removed ([`crate::Operation::Expire`]).
+    ExpireItems,
 }

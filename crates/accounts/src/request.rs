@@ -16,7 +16,7 @@ use holdfast_types::{
 use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
-pub use items::{Expiry, ItemAction, ItemCondition, ItemStep, Part, StepPath, Tidy, Transaction};
+pub use items::{Expire, Expiry, ItemAction, ItemCondition, ItemStep, Part, StepPath, Tidy, Transaction};
 pub use moving::{CredentialTimes, Mirroring, NewSecrets, SourceRow};
 pub use privacy::{Lost, NewConsent, Privacy, Reinstatement};
 
@@ -114,6 +114,8 @@ pub enum Operation {
     Transact(Transaction),
     /// Removes or moves some items. Holdfast sends this without a request id.
     Tidy(Tidy),
+    /// Removes some expired items of the realm. Holdfast sends this without a request id.
+    Expire(Expire),
     /// Records consent, applies retention, or repeats an erasure.
     Privacy(Privacy),
 }
@@ -157,6 +159,7 @@ impl Operation {
         matches!(
             self,
             Operation::Tidy(_)
+                | Operation::Expire(_)
                 | Operation::RecordLogin(Login { succeeded: false, .. } | Login { session: None, .. })
                 | Operation::Lifecycle(Lifecycle::EndRestrictions { .. })
                 | Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes | Privacy::GiveUp(_))
@@ -174,6 +177,9 @@ impl Operation {
 
     /// Whether the operation usually creates its account.
     pub fn creates(&self) -> bool {
+        if let Operation::Transact(transaction) = self {
+            return transaction.creates();
+        }
         matches!(
             self,
             Operation::Create(_)

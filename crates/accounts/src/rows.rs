@@ -7,7 +7,7 @@
 
 use holdfast_types::{
     Account, AccountId, Caller, CanonicalIdentifier, Consents, Credential, Inventory, Item, ItemPlace,
-    LoginActivity, Millis, Realm, RealmNumber, RequestId, RetiredSecret, RowKind, VerificationCode,
+    LoginActivity, Millis, Realm, RealmNumber, RequestId, RetiredSecret, RowKind, Stamp, VerificationCode,
 };
 
 use crate::{Claim, DueAction, Remains, Request, RequestRecord};
@@ -133,6 +133,8 @@ rows! {
         Inventory: AccountId => Inventory;
         /// An item.
         Item: ItemKey => Item;
+        /// When an item of the realm expires, with the size of its value in whole KiB.
+        Expiry: ExpiryKey => u64;
     }
 
     beside an account {
@@ -208,6 +210,15 @@ impl ItemKey {
             place: place.clone(),
         }
     }
+}
+
+/// The key of an entry in the index of expiries.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ExpiryKey {
+    /// The time, in the era in which the entry was written.
+    pub end: Stamp,
+    /// The item of the realm.
+    pub place: ItemPlace,
 }
 
 /// The key of a revision that a legal hold keeps.

@@ -18,6 +18,7 @@ const WITH_SECRETS: &[&str] = &[
     ".holdfast.v1.PurposeKey",
     ".holdfast.v1.ConsentKey",
     ".holdfast.v1.Item",
+    ".holdfast.v1.ItemCondition",
     ".holdfast.v1.ItemWrite",
     ".holdfast.v1.ItemUpdate",
     ".holdfast.v1.LoginSession",

@@ -162,6 +162,7 @@ pub fn settles(reason: Reason) -> bool {
             | Reason::ItemNotACounter
             | Reason::ItemKeyUnavailable
             | Reason::CounterOutOfBounds
+            | Reason::ItemValueMismatch
             | Reason::RealmMirrored
     )
 }

@@ -22,6 +22,8 @@ without_secrets!(
     v1::BatchedAnswer,
     v1::Item,
     v1::item::Value,
+    v1::ItemCondition,
+    v1::item_condition::Expected,
     v1::ItemWrite,
     v1::item_write::Change,
     v1::ItemUpdate,

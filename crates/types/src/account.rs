@@ -44,6 +44,26 @@ pub struct Account {
 }
 
 impl Account {
+    /// What stands in for an account where the realm owns items. It is never stored.
+    pub fn of_realm() -> Self {
+        Account {
+            id: AccountId::realm(),
+            revision: 0,
+            display_name: String::new(),
+            locale: String::new(),
+            time_zone: String::new(),
+            identifiers: Vec::new(),
+            attributes: BTreeMap::new(),
+            labels: BTreeMap::new(),
+            restrictions: Vec::new(),
+            legal_holds: Vec::new(),
+            deletion: None,
+            merge: None,
+            create_time: Millis(0),
+            update_time: Millis(0),
+        }
+    }
+
     /// The state, derived from the other fields. A deletion takes precedence over restrictions.
     pub fn state(&self) -> AccountState {
         if self.merge.is_some() {

@@ -115,6 +115,8 @@ features! {
         ClockCorrection,
         /// Logins that store their session, and a password's last use in the row of logins.
         WholeLogins,
+        /// Collections of the realm, and transactions that take, compare values and create.
+        RealmItems,
     }
 }
 

@@ -116,6 +116,26 @@ impl AccountId {
         }
     }
 
+    /// `-`, which stands in the account's place for the items of the realm. No account has it.
+    pub fn realm() -> Self {
+        AccountId("-".into())
+    }
+
+    /// Whether this is [`Self::realm`].
+    pub fn is_realm(&self) -> bool {
+        self.0 == "-"
+    }
+
+    /// Checks and wraps the id of an owner of items: an account, or [the realm](Self::realm).
+    pub fn of_owner(id: impl Into<String>) -> Result<Self, InvalidName> {
+        let owner = AccountId(id.into());
+        if owner.is_realm() {
+            Ok(owner)
+        } else {
+            Self::new(owner.0)
+        }
+    }
+
     /// Derives the id of a new account if the caller has not chosen one. Every retry of the request
     /// gets the same id, so the retry reaches the same shard and finds the request's record. The id
     /// is 128 bits of a keyed hash, written as a version-8 UUID (RFC 9562).

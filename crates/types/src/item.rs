@@ -2,6 +2,8 @@
 //!
 //! Each item is a row of its own. The account's [`Inventory`] is one more row, which says which of
 //! them count. So a million items are deleted by one small write, and removed later.
+//!
+//! The realm owns items in the same way, under [`AccountId::realm`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -39,6 +41,18 @@ pub struct Collection {
     pub secret: Option<bool>,
     /// Whether a key belongs to at most one account of the realm.
     pub unique_keys: bool,
+    /// Set if its items have no account.
+    #[serde(default)]
+    pub of_realm: Option<OfRealm>,
+}
+
+/// The further rules of a collection of the realm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfRealm {
+    /// What an operator has said about [`Collection::ttl_max_ms`].
+    pub ttl_max_ms: Option<u64>,
+    /// Whether an operator has declared that nothing in it is about a person.
+    pub no_personal_data: bool,
 }
 
 impl Collection {
@@ -52,9 +66,17 @@ impl Collection {
         self.secret.unwrap_or(is_for_logins || !self.callers.is_empty())
     }
 
-    /// Whether a key alone may open its account, as that of a session does.
+    /// Whether a key alone may let a person in, as that of a session does.
     pub fn may_have_tokens(&self) -> bool {
-        self.unique_keys && self.secret != Some(false)
+        (self.unique_keys || self.of_realm.is_some()) && self.secret != Some(false)
+    }
+
+    /// The longest lifetime that a write may give an item, milliseconds. `None`: any.
+    pub fn ttl_max_ms(&self) -> Option<u64> {
+        let rules = self.of_realm?;
+        rules
+            .ttl_max_ms
+            .or(self.default_ttl_ms.filter(|_| !rules.no_personal_data))
     }
 }
 
@@ -72,6 +94,7 @@ impl Default for Collection {
             on_merge: OnMerge::Move,
             secret: None,
             unique_keys: false,
+            of_realm: None,
         }
     }
 }
@@ -105,9 +128,11 @@ impl ItemPlace {
         }
     }
 
-    /// Where the item is kept that was taken at this revision of the inventory.
-    pub fn of_taken(revision: u64) -> Self {
-        ItemPlace::new(TAKEN_ITEMS, revision.to_string())
+    /// Where the item is kept that was taken at this revision of the inventory. `write` is the
+    /// position of the take in a transaction.
+    pub fn of_taken(revision: u64, write: Option<usize>) -> Self {
+        let key = write.map_or_else(|| revision.to_string(), |at| format!("{revision}/{at}"));
+        ItemPlace::new(TAKEN_ITEMS, key)
     }
 
     /// Whether Holdfast itself keeps the item. No declared collection has such a name.
@@ -200,6 +225,23 @@ pub struct Inventory {
     pub has_event: bool,
     /// When a caller last changed the items, if Holdfast has written the row by itself since.
     pub idle_since: Option<Millis>,
+    /// Only the realm has such an index. An account's pass finds its expired items.
+    pub expiries: ExpiryIndex,
+}
+
+/// What the realm's inventory knows of the index that sorts its items by their expiry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ExpiryIndex {
+    /// No entry is before this one. A scan begins here, so it does not pass all deleted entries
+    /// again. `None`: there is none.
+    pub first: Option<Stamp>,
+    /// The first of the entries that were written after [`Self::revision`]. A scan may have missed
+    /// those.
+    pub first_new: Option<Stamp>,
+    /// The revision of the inventory at which a scan last set [`Self::first`].
+    pub revision: u64,
+    /// When the next scan is due.
+    pub due: Option<Millis>,
 }
 
 impl Inventory {

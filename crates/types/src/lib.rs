@@ -63,7 +63,8 @@ pub use feature::{FEATURE_LEVEL, Feature};
 pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, LoginNamespace, Verification};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
 pub use item::{
-    Collection, HELD_ITEMS, Inventory, Item, ItemPlace, ItemValue, Moving, OnMerge, TAKEN_ITEMS, Tally,
+    Collection, ExpiryIndex, HELD_ITEMS, Inventory, Item, ItemPlace, ItemValue, Moving, OfRealm, OnMerge,
+    TAKEN_ITEMS, Tally,
 };
 pub use location::{Location, REBUILD_STEP, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};

@@ -111,6 +111,8 @@ pub enum ItemObstacle {
     BelowMinimum,
     /// The sum is greater than the request allows.
     AboveMaximum,
+    /// It has another value.
+    OtherValue,
 }
 
 /// Why a merge, or the undoing of one, is refused. *Source* is the account that is merged into the

@@ -117,6 +117,8 @@ row_kinds! {
     Inventory: Activity, Suffix(b'c'), Account, Plain, Personal;
     /// An item. The account's key, suffix, collection, `/`, the item's key.
     Item: Activity, Suffix(b'i'), Account, Personal, Secret;
+    /// When an item of the realm expires. The key of `-`, suffix, stamp, collection, `/`, its key.
+    Expiry: Activity, Suffix(b'e'), Realm, Personal, Plain;
     /// The owner of an identifier, a passkey or a unique key. Placement, slot, realm, namespace,
     /// key id, HMAC.
     Claim: Claim, Any, Account, Plain, Personal;

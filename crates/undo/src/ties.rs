@@ -79,6 +79,8 @@ impl Ties {
             self.silent_parts.extend(unseen.iter().cloned());
             let conflict = match others.first() {
                 Some(other) => Some(Conflict::NotSelected(other.value.account.to_string())),
+                // No single request deletes an account and gives its invitation back.
+                None if creates_with_more(request) => Some(Conflict::NotUndone),
                 None => unseen.first().map(|item| Conflict::NoFeed(item.1.clone())),
             };
             if conflict.is_some() || request.len() > 1 || first.value.items.len() > 1 {
@@ -136,6 +138,16 @@ impl Ties {
         }
         turns
     }
+}
+
+/// Whether these are the events of a transaction that has created an account beside other changes.
+fn creates_with_more(request: &[Event]) -> bool {
+    let has = |kind| {
+        request
+            .iter()
+            .any(|event| event.value.kind == kind && event.value.actor.import.is_none())
+    };
+    has(ChangeKind::Created) && (has(ChangeKind::ItemsChanged) || has(ChangeKind::Updated))
 }
 
 fn is_unique(realm: &Realm, collection: &str) -> bool {

@@ -15,6 +15,7 @@ use holdfast_wire::convert::accounts;
 
 use crate::survey::{Event, Survey, decode_event};
 use crate::trails::{BEFORE, Part, Trail};
+use crate::write::realm_as_account;
 use crate::{Change, Error, Field, Outcome, Value, field};
 
 /// What one log entry did to an account.
@@ -41,12 +42,13 @@ pub(crate) struct Timeline<'s> {
 impl<'s> Timeline<'s> {
     /// Begins with the state before the job.
     pub(crate) fn new(survey: &'s Survey, (key, trail): (Vec<u8>, Trail)) -> Result<Self, Error> {
+        let id = schema::account::decode_key(&key)?.id;
         let mut timeline = Timeline {
             survey,
             trail: trail.into_iter().peekable(),
             inventory: Inventory::default(),
-            id: schema::account::decode_key(&key)?.id,
-            account: None,
+            account: id.is_realm().then(realm_as_account),
+            id,
             fields: BTreeMap::new(),
         };
         timeline.entry(BEFORE)?;

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, ClientError, v1};
-use holdfast_types::{CredentialValue, ItemPlace, ItemValue};
+use holdfast_types::{AccountId, CredentialValue, ItemPlace, ItemValue};
 use holdfast_wire::convert::{credentials, time};
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
@@ -37,6 +37,9 @@ impl Cluster {
 
     /// An account as it is now. `None`: it was purged.
     pub(crate) async fn account(&self, id: &str) -> Result<Option<v1::Account>, ClientError> {
+        if id == AccountId::realm().as_str() {
+            return Ok(Some(realm_as_account()));
+        }
         let request = v1::GetAccountRequest {
             name: self.name(id),
             ..Default::default()
@@ -45,6 +48,14 @@ impl Cluster {
             Err(error) if error.reason == "ACCOUNT_PURGED" => Ok(None),
             read => Ok(read?.account),
         }
+    }
+}
+
+/// The realm owns items like an account that never changes.
+pub(crate) fn realm_as_account() -> v1::Account {
+    v1::Account {
+        account_id: AccountId::realm().to_string(),
+        ..Default::default()
     }
 }
 

@@ -404,6 +404,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::CertificateInUse
         | Reason::ItemNotACounter
         | Reason::CounterOutOfBounds
+        | Reason::ItemValueMismatch
         | Reason::RealmMirrored
         | Reason::AccountDiffers
         | Reason::RootKeyMissing
@@ -553,6 +554,7 @@ fn limited_field(what: &str, operation: &Operation) -> String {
         (Operation::Transact(transaction), "items" | "held_bytes" | "rewritten_bytes") => {
             items::limited_field(transaction)
         }
+        (Operation::Transact(part), _) if part.create.is_some() => "new_account".to_owned(),
         (Operation::Transact(_), "identifiers") => "identifier_changes".to_owned(),
         (Operation::Update(_) | Operation::Transact(_), "attributes") => "set_attributes".to_owned(),
         (Operation::RecordLogin(_), _) => "session".to_owned(),

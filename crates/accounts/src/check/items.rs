@@ -1,22 +1,33 @@
 //! Checks a transaction against the realm's collections and the time. The rest of its form is
 //! checked when its message is read.
 
-use holdfast_types::{Collection, ItemValue};
+use holdfast_types::{AccountId, Collection, ItemValue};
 
 use super::{Check, WantedChange};
 use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
-use crate::{Expiry, ItemAction, ItemStep, StepPath, Transaction};
+use crate::{Expiry, ItemAction, ItemCondition, ItemStep, StepPath, Transaction};
+
+/// A caller that asks for the longest lifetime may count it by a clock that is this far ahead.
+const CALLER_AHEAD_MS: u64 = 1_000;
 
 impl<'a> Check<'a> {
-    /// Returns the changes of identifiers, if the transaction has any.
-    pub(crate) fn transaction(&mut self, transaction: &'a Transaction) -> Option<Vec<WantedChange<'a>>> {
+    /// Returns the changes of identifiers, if the transaction has any. `is_realm`: it names the
+    /// realm in place of an account.
+    pub(crate) fn transaction(
+        &mut self,
+        transaction: &'a Transaction,
+        is_realm: bool,
+    ) -> Option<Vec<WantedChange<'a>>> {
         let first = self.violations.len();
         let changes = transaction
             .identifiers
             .as_ref()
             .map(|change| self.changes(change));
-        for violation in &mut self.violations[first..] {
-            violation.field.insert_str(0, "identifier_");
+        self.prefix_fields(first, format_args!("identifier_"));
+        if let Some(new) = &transaction.create {
+            let first = self.violations.len();
+            self.account(new);
+            self.prefix_fields(first, format_args!("new_account."));
         }
         if let Some(update) = &transaction.update {
             self.update(update);
@@ -24,13 +35,10 @@ impl<'a> Check<'a> {
         for step in &transaction.steps {
             let name = &step.place.collection;
             match self.ctx.realm.config.collections.get(name) {
-                Some(collection) if transaction.by_key && !collection.unique_keys => {
-                    let why = format_args!(
-                        "must name the account, because the collection \"{name}\" has no unique keys"
-                    );
-                    self.require(false, "name", why);
+                Some(collection) => {
+                    self.owner(step, collection, transaction.by_key, is_realm);
+                    self.step(step, collection);
                 }
-                Some(collection) => self.step(step, collection),
                 None => {
                     let why = format_args!("the realm has not declared the collection \"{name}\"");
                     self.require(false, step.path.field("collection"), why);
@@ -39,12 +47,51 @@ impl<'a> Check<'a> {
         }
         for (at, part) in transaction.parts.iter().enumerate() {
             let first = self.violations.len();
-            self.transaction(&part.transaction);
-            for violation in &mut self.violations[first..] {
-                violation.field.insert_str(0, &format!("parts[{at}]."));
-            }
+            self.transaction(
+                &part.transaction,
+                part.account.as_ref().is_some_and(AccountId::is_realm),
+            );
+            self.prefix_fields(first, format_args!("parts[{at}]."));
         }
         changes
+    }
+
+    /// Puts a text before the fields of the violations from this position on.
+    fn prefix_fields(&mut self, first: usize, prefix: std::fmt::Arguments<'_>) {
+        for violation in &mut self.violations[first..] {
+            violation.field = format!("{prefix}{}", violation.field);
+        }
+    }
+
+    /// Checks that the request names the kind of owner that the collection has.
+    fn owner(&mut self, step: &ItemStep, collection: &Collection, by_key: bool, is_realm: bool) {
+        let (is_dash, name) = (by_key || is_realm, &step.place.collection);
+        let (field, why) = match (&step.action, &step.condition) {
+            _ if is_dash == collection.of_realm.is_some() => return,
+            _ if !is_dash => ("collection", "belongs to the realm, so the account must be `-`"),
+            _ if !collection.unique_keys => (
+                "collection",
+                "has no unique keys, so the request must name the account",
+            ),
+            _ if is_realm => (
+                "collection",
+                "belongs to accounts, so a transaction must name one; a lookup finds it by the key",
+            ),
+            (ItemAction::Put { .. } | ItemAction::Clear, _) => (
+                "collection",
+                "belongs to accounts, and `-` only finds an existing key; name the account",
+            ),
+            (ItemAction::Delete, ItemCondition::Any) => (
+                "allow_missing",
+                "belongs to accounts; name one, or accept ITEM_NOT_FOUND instead",
+            ),
+            _ => return,
+        };
+        self.require(
+            false,
+            step.path.field(field),
+            format_args!("the collection \"{name}\" {why}"),
+        );
     }
 
     fn step(&mut self, step: &ItemStep, collection: &Collection) {
@@ -56,7 +103,7 @@ impl<'a> Check<'a> {
             } => {
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
                 self.item_value(step, value, limit);
-                self.expiry(step.path, *expiry);
+                self.expiry(step.path, expiry.of_put(*restored), collection);
                 let is_past = restored.is_none_or(|time| time <= self.ctx.now.plus(CLOCK_SKEW_MS_MAX));
                 self.require(is_past, "restored_update_time", "is in the future");
             }
@@ -64,9 +111,9 @@ impl<'a> Check<'a> {
                 if let Some(value) = value {
                     self.item_value(step, value, collection.value_bytes_max);
                 }
-                self.expiry(step.path, *expiry);
+                self.expiry(step.path, *expiry, collection);
             }
-            ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry),
+            ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry, collection),
             ItemAction::Keep | ItemAction::Delete | ItemAction::Take | ItemAction::Clear => {}
         }
     }
@@ -78,7 +125,20 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn expiry(&mut self, path: StepPath, expiry: Expiry) {
+    fn expiry(&mut self, path: StepPath, expiry: Expiry, collection: &Collection) {
+        let (field, ttl_ms) = match expiry {
+            Expiry::Default => return,
+            Expiry::After(ms) => ("ttl", ms),
+            Expiry::At(time) => ("expire_time", time.minus(self.ctx.now.0 + CALLER_AHEAD_MS).0),
+            Expiry::Never => ("expire_time", u64::MAX),
+        };
+        if let Some(max) = collection.ttl_max_ms().filter(|max| ttl_ms > *max) {
+            let why = format!(
+                "the items of this collection must expire within {} s; its `ttl_max` can allow more",
+                max as f64 / 1e3
+            );
+            self.require(false, path.field(field), why);
+        }
         let Expiry::At(time) = expiry else { return };
         let why = match time {
             time if time <= self.ctx.now => "is in the past",

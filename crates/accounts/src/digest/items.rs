@@ -1,12 +1,18 @@
 //! The digest of a transaction.
 
-use holdfast_types::ItemValue;
+use holdfast_types::{AccountId, ItemValue};
 
 use super::Hash;
 use crate::{Expiry, ItemAction, ItemCondition, ItemStep, Transaction};
 
 impl Hash {
     pub(super) fn transaction(&mut self, transaction: &Transaction) {
+        // These precede the tag only if they are set, so that earlier digests stay the same.
+        if transaction.needs_active || transaction.create.is_some() {
+            self.tag(42);
+            self.flag(transaction.needs_active);
+            self.option(transaction.create.as_deref(), Self::account);
+        }
         self.tag(40);
         self.option(transaction.etag.as_deref(), Self::text);
         self.option(transaction.update.as_deref(), Self::update);
@@ -18,7 +24,7 @@ impl Hash {
         if transaction.by_key || !transaction.parts.is_empty() {
             self.flag(transaction.by_key);
             self.list(&transaction.parts, |hash, part| {
-                hash.text(part.account.as_str());
+                hash.text(part.account.as_ref().map_or("", AccountId::as_str));
                 hash.transaction(&part.transaction);
             });
         }
@@ -34,6 +40,10 @@ impl Hash {
             ItemCondition::Etag(etag) => {
                 self.tag(4);
                 self.text(etag);
+            }
+            ItemCondition::Value(value) => {
+                self.tag(5);
+                self.item_value(value);
             }
         }
         match &step.action {
@@ -83,6 +93,7 @@ impl Hash {
             Expiry::Default => (1, 0),
             Expiry::At(time) => (2, time.0),
             Expiry::After(ms) => (3, ms),
+            Expiry::Never => (4, 0),
         };
         self.tag(tag);
         self.number(number);

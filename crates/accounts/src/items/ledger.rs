@@ -9,7 +9,9 @@ use holdfast_types::{
 
 use super::item_bytes;
 use crate::draft::{Draft, Stop};
-use crate::{ChangeEvent, ChangeKind, DueAction, DueKey, ItemChange, ItemKey, Row, RowKey, View, kind};
+use crate::{
+    ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, View, kind,
+};
 
 /// A pass reads all items of an account. So the next one waits this many milliseconds for each of
 /// them, which keeps the cost of an expiry the same in every account.
@@ -22,6 +24,8 @@ pub(crate) struct Ledger {
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
     held_bytes: u64,
+    /// The entries that the plan writes to the index of expiries, or deletes.
+    pub(super) expiries: BTreeMap<ExpiryKey, Option<u64>>,
 }
 
 /// An account whose inventory was read.
@@ -44,7 +48,10 @@ impl<V: View> Draft<'_, V> {
             let mut inventory = stored.clone().unwrap_or_default();
             inventory.revision += 1;
             let opened = Opened {
-                account: self.standing(id)?,
+                account: match id.is_realm() {
+                    true => Some(Account::of_realm()),
+                    false => self.standing(id)?,
+                },
                 stored,
                 inventory,
                 is_changed: false,
@@ -216,7 +223,9 @@ impl<V: View> Draft<'_, V> {
             tally.items += 1;
             tally.claimed += u64::from(new.is_claimed);
         }
-        if let Some(time) = new.as_ref().and_then(|new| new.expire_time) {
+        if account.is_realm() {
+            self.settle_expiry(place, old, new.as_ref());
+        } else if let Some(time) = new.as_ref().and_then(|new| new.expire_time) {
             // The pass for the soonest item may have been held back, or set for a wrong time.
             let soonest = self
                 .inventory(account)
@@ -285,7 +294,8 @@ impl<V: View> Draft<'_, V> {
         let needs_room = self.needs_room(id);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
-        let rest_ms = if needs_room {
+        // The realm's pass reads only the collections that were deleted.
+        let rest_ms = if needs_room || id.is_realm() {
             0
         } else {
             items.saturating_mul(REST_MS_PER_ITEM)
@@ -316,11 +326,15 @@ impl<V: View> Draft<'_, V> {
             accounts,
             mut items,
             written,
+            expiries,
             ..
         } = std::mem::take(&mut self.ledger);
         for key in written {
             let row = items.remove(&key).flatten().map(Row::Item);
             self.write_once(RowKey::Item(key), row);
+        }
+        for (key, kib) in expiries {
+            self.write_once(RowKey::Expiry(key), kib.map(Row::Expiry));
         }
         let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
         changed
@@ -357,18 +371,9 @@ impl<V: View> Draft<'_, V> {
         let is_purged =
             account.is_none_or(|account| account.deletion.is_some_and(|deletion| deletion.purged));
         let inventory = Some(inventory).filter(|inventory| !is_purged || !inventory.collections.is_empty());
-        let [was_due, due] = [&stored, &inventory].map(|inventory| inventory.as_ref()?.due);
-        if was_due != due {
-            for (deadline, row) in [(was_due, None), (due, Some(Row::Due(DueAction::TidyItems)))] {
-                let Some(deadline) = deadline else { continue };
-                let due = DueKey {
-                    deadline,
-                    subject: id.clone(),
-                    action: DueAction::TidyItems,
-                };
-                self.write_once(RowKey::Due(due), row);
-            }
-        }
+        let both = [stored.as_ref(), inventory.as_ref()];
+        self.move_deadline(&id, DueAction::TidyItems, both.map(|one| one?.due));
+        self.move_deadline(&id, DueAction::ExpireItems, both.map(|one| one?.expiries.due));
         self.write_once(key, inventory.map(Row::Inventory));
         let collections: BTreeSet<&str> = changes.iter().map(|one| one.place.collection.as_str()).collect();
         let fields: Vec<String> = collections
@@ -390,6 +395,23 @@ impl<V: View> Draft<'_, V> {
         })
     }
 
+    /// Moves a deadline from the first time to the second.
+    fn move_deadline(&mut self, id: &AccountId, action: DueAction, [before, after]: [Option<Millis>; 2]) {
+        for (deadline, row) in [(before, None), (after, Some(Row::Due(action)))] {
+            if let Some(deadline) = deadline.filter(|_| before != after) {
+                let subject = id.clone();
+                self.write_once(
+                    RowKey::Due(DueKey {
+                        deadline,
+                        subject,
+                        action,
+                    }),
+                    row,
+                );
+            }
+        }
+    }
+
     /// The revision of an account once the plan has changed it.
     fn revision_after(&self, account: Option<&Account>) -> u64 {
         account.map_or(0, |account| {
@@ -402,6 +424,6 @@ impl<V: View> Draft<'_, V> {
 }
 
 /// The earlier of two times. `None` means never.
-pub(crate) fn earliest(one: Option<Millis>, other: Option<Millis>) -> Option<Millis> {
+pub(crate) fn earliest<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
     one.into_iter().chain(other).min()
 }

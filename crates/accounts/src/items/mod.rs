@@ -9,12 +9,16 @@
 //! The same pass moves items after a merge, and back after its undoing. Requests about the items of
 //! both accounts wait until it has ended, so no reader sees half of a move.
 //!
+//! The realm owns items like an account that is always active. Only their `expiries` differ.
+//!
 //! Every write of an item goes through `ledger`. It keeps the counts, the copies for legal holds,
 //! the claims on unique keys and the events, so no operation can forget them.
 
+mod expiries;
 mod keys;
 mod ledger;
 mod lifecycle;
+mod taken;
 
 use holdfast_markers::planted;
 use holdfast_types::{
@@ -25,9 +29,10 @@ use holdfast_types::{
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
 pub(crate) use self::ledger::{Ledger, earliest};
 pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
+pub use self::taken::taken_by;
 use crate::lookup::stored_id;
 use crate::size::OVERHEAD_BYTES;
-use crate::{ItemKey, ItemsDone, View, kind};
+use crate::{ItemKey, View, kind};
 
 /// What a read finds.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,8 +79,9 @@ pub fn find_item<V: View>(
 /// If a row cannot be read.
 pub fn find_inventory<V: View>(view: &V, id: &AccountId) -> Result<Found<Inventory>, V::Error> {
     let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
-    let state = view.standing(&id)?.map(|account| account.value.state());
-    if let Err(refusal) = require_usable(state) {
+    if !id.is_realm()
+        && let Err(refusal) = require_usable(view.standing(&id)?.map(|account| account.value.state()))
+    {
         return Ok(Found::Refused(refusal));
     }
     let inventory = view.get::<kind::Inventory>(&id)?.map(|row| row.value);
@@ -128,15 +134,6 @@ pub fn needs_tidying(
 fn on_merge(config: &RealmConfig, collection: &str) -> OnMerge {
     let rules = config.collections.get(collection);
     rules.map_or(OnMerge::Move, |rules| rules.on_merge)
-}
-
-/// The item that a request has taken, from the copy that is kept for its retries.
-pub fn as_it_was_taken(copy: Item, done: &ItemsDone) -> Item {
-    Item {
-        revision: done.number.cast_unsigned(),
-        expire_time: done.expire_time,
-        ..copy
-    }
 }
 
 /// The size of an item, as the usage of a realm counts it.

@@ -4,7 +4,7 @@
 //! them, a mailed code or an external login alone would let someone in. So the same change
 //! restricts the account, until a caller removes that restriction by its name.
 
-use holdfast_types::{AccountState, ItemPlace, Refusal, Restriction};
+use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 
 use crate::draft::{Draft, Effect, Stop};
 use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
@@ -13,6 +13,10 @@ use crate::{ChangeKind, ItemKey, Lost, RowKey, View};
 pub(super) const SECRETS_LOST: &str = "secrets_lost";
 
 pub(super) fn give_up<V: View>(draft: &mut Draft<'_, V>, lost: Lost) -> Result<Effect, Stop<V::Error>> {
+    if draft.request.account.is_realm() {
+        empty_inventory(draft)?;
+        return Ok(Effect::none(Account::of_realm()));
+    }
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let (kind, may_be_a_factor) = match lost {
         Lost::Credentials => {
@@ -47,6 +51,7 @@ fn empty_inventory<V: View>(draft: &mut Draft<'_, V>) -> Result<bool, Stop<V::Er
     draft.open_items(id)?;
     let inventory = draft.inventory_mut(id);
     (inventory.due, inventory.soonest, inventory.visited) = (None, None, None);
+    inventory.expiries = ExpiryIndex::default();
     let (mut had_items, is_hidden) = (inventory.moving.take().is_some(), inventory.is_set_aside);
     for (collection, tally) in std::mem::take(&mut inventory.collections) {
         let place = ItemPlace::new(collection, "");

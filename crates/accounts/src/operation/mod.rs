@@ -7,6 +7,7 @@ mod consent;
 mod create;
 mod credentials;
 mod delete;
+mod expire;
 mod give_up;
 mod identifiers;
 mod import;
@@ -42,6 +43,7 @@ pub(crate) use credentials::{
     add_credential, replace_credential, revoke_credential, store as store_credentials,
 };
 pub(crate) use delete::delete;
+pub(crate) use expire::expire;
 pub(crate) use identifiers::on_identifier;
 pub(crate) use import::import;
 pub(crate) use lifecycle::lifecycle;

@@ -29,7 +29,7 @@ pub(crate) fn record_login<'a, V: View>(
     let session = login.session.as_deref().filter(|_| stores);
     draft.check.login(login);
     if let Some(session) = session {
-        draft.check.transaction(session);
+        draft.check.transaction(session, false);
     }
     draft.check.finish()?;
     let id = &draft.request.account;

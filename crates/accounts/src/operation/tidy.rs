@@ -63,7 +63,8 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
         next = earliest(next, expire_time.filter(|_| !is_gone));
     }
     let changed = draft.inventory_mut(id);
-    changed.soonest = earliest(changed.soonest, next);
+    // The realm has an index for its expiries, and `end_pass` sees what else was deleted.
+    changed.soonest = earliest(changed.soonest, next).filter(|_| !id.is_realm());
     changed.visited.clone_from(&step.through);
     if step.through.is_none() {
         end_pass(draft, id, destination);

@@ -22,21 +22,23 @@ use crate::{
 /// The most that one transaction may replace or delete under a legal hold. The copies are part of
 /// its log entry, for which all other writes wait.
 const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most that it may write again, for the same reason: values whose expiry changes, and the
-/// records of the accounts that its parts update.
+/// The most that it may write again, for the same reason: values that it takes or whose expiry
+/// changes, and the records of the accounts that its parts update.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
     draft: &mut Draft<'a, V>,
     transaction: &'a Transaction,
 ) -> Result<Effect, Stop<V::Error>> {
-    let identifiers = draft.check.transaction(transaction);
+    let identifiers = draft
+        .check
+        .transaction(transaction, draft.request.account.is_realm());
     draft.check.finish()?;
     let (parties, mut progress) = (parties(draft, transaction)?, Progress::default());
     // Before anything can be refused, so that the rows that need files are fetched together.
     each(&parties, |party| party.read(draft))?;
     each(&parties, |party| party.check(draft))?;
-    // Deletes come first, so that a unique key can go from one account to another.
+    // Deletes and takes come first, so that a unique key can go from one account to another.
     for deletes in [true, false] {
         each(&parties, |party| party.act(draft, deletes, &mut progress))?;
     }
@@ -57,7 +59,13 @@ pub(crate) fn transact<'a, V: View>(
         progress.rewritten_bytes as usize,
     )?;
     progress.done.revision = draft.inventory(&parties[0].id).revision;
-    let effect = if transaction.changes_account() {
+    let creation = parties
+        .iter()
+        .find_map(|party| Some((party, party.transaction.create.as_deref()?)));
+    // Last, so that a wrong invitation does not show which identifiers are in use.
+    let effect = if let Some((party, new)) = creation {
+        super::create(draft, new).map_err(|stop| party.named_in(stop))?
+    } else if transaction.changes_account() {
         let before = super::changeable(draft, None)?;
         let mut after = before.clone();
         let mut kind = ChangeKind::Updated;
@@ -93,7 +101,7 @@ fn parties<'t, V: View>(
     let mut parties: Vec<Party<'_>> = Vec::with_capacity(transaction.parts.len());
     for (at, part) in (0..).zip(&transaction.parts) {
         // Only the stored ids show that two spellings of a UUID are one account.
-        let id = draft.stored(&part.account)?;
+        let id = draft.stored(part.account.as_ref().unwrap_or(&draft.request.account))?;
         if let Some(first) = parties.iter().position(|party| party.id == id) {
             let why = format!("is the account of parts[{first}]; give each account one part");
             let violation = FieldViolation::new(format!("parts[{at}].name"), why);
@@ -104,12 +112,18 @@ fn parties<'t, V: View>(
     Ok(parties)
 }
 
-/// The account in which a lookup finds this unique key.
+/// The owner of an item whose name has no account: the realm, or the account with its unique key.
 fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId, Stop<V::Error>> {
+    let rules = draft.ctx.realm.config.collections.get(&step.place.collection);
+    if rules.is_some_and(|rules| rules.of_realm.is_some()) {
+        return Ok(AccountId::realm());
+    }
     if let Some(owner) = draft.key_owner(&step.place)? {
         draft.require_items_at_rest(&owner)?;
-        // An undone merge brings such a key back, so a delete must not report it as gone.
-        if !draft.inventory(&owner).is_set_aside || step.action == ItemAction::Delete {
+        let is_visible = !draft.inventory(&owner).is_set_aside
+            && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
+        // An undone merge or a corrected clock brings the other keys back, so a delete reaches them.
+        if is_visible || step.action == ItemAction::Delete {
             return Ok(owner);
         }
     }
@@ -124,13 +138,7 @@ fn each<E>(
 ) -> Result<(), Stop<E>> {
     parties
         .iter()
-        .try_for_each(|party| match (stage(party), party.part) {
-            (Err(Stop::Refused(refusal)), Some(part)) => {
-                let refusal = Box::new(refusal);
-                Err(Refusal::InPart { part, refusal }.into())
-            }
-            (ended, _) => ended,
-        })
+        .try_for_each(|party| stage(party).map_err(|stop| party.named_in(stop)))
 }
 
 /// One account, and what a transaction does in it.
@@ -159,6 +167,17 @@ impl<'t> Party<'t> {
         }
     }
 
+    /// Makes a refusal name this part.
+    fn named_in<E>(&self, stop: Stop<E>) -> Stop<E> {
+        match (stop, self.part) {
+            (Stop::Refused(refusal), Some(part)) => {
+                let refusal = Box::new(refusal);
+                Refusal::InPart { part, refusal }.into()
+            }
+            (stop, _) => stop,
+        }
+    }
+
     fn steps(&self) -> impl Iterator<Item = (u32, &ItemStep, &ItemKey)> {
         let steps = (0..).zip(&self.transaction.steps).zip(&self.keys);
         steps.map(|((index, step), key)| (index, step, key))
@@ -178,8 +197,20 @@ impl<'t> Party<'t> {
 
     /// Checks the account's state, its etag and the conditions.
     fn check<V: View>(&self, draft: &mut Draft<'_, V>) -> Result<(), Stop<V::Error>> {
+        if self.transaction.create.is_some() {
+            return draft
+                .open_items(&self.id)?
+                .map_or(Ok(()), |_| Err(Refusal::AccountExists.into()));
+        }
         let (standing, transaction) = (self.standing(draft)?, self.transaction);
-        require_usable(Some(standing.state()))?;
+        let state = standing.state();
+        // Only the delete of a key that is set aside leads to a merged account.
+        if !(transaction.by_key && state == AccountState::Merged) {
+            require_usable(Some(state))?;
+        }
+        if transaction.needs_active && state != AccountState::Active {
+            return Err(Refusal::StateForbids { state }.into());
+        }
         let is_restored = |step: &ItemStep| {
             matches!(
                 step.action,
@@ -189,7 +220,7 @@ impl<'t> Party<'t> {
                 }
             )
         };
-        if standing.state() == AccountState::PendingDeletion
+        if state == AccountState::PendingDeletion
             && !transaction.steps.iter().any(is_restored)
             && transaction.adds_data()
         {
@@ -218,7 +249,7 @@ impl<'t> Party<'t> {
         Ok(())
     }
 
-    /// Carries out the deletes, or all other steps.
+    /// Carries out the deletes and takes, or all other steps.
     fn act<V: View>(
         &self,
         draft: &mut Draft<'_, V>,
@@ -226,7 +257,7 @@ impl<'t> Party<'t> {
         progress: &mut Progress,
     ) -> Result<(), Stop<V::Error>> {
         for step @ (_, ItemStep { action, .. }, key) in self.steps() {
-            if (*action == ItemAction::Delete) != deletes {
+            if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
                 continue;
             }
             if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
@@ -247,7 +278,8 @@ impl<'t> Party<'t> {
         draft: &mut Draft<'_, V>,
         progress: &mut Progress,
     ) -> Result<(), Stop<V::Error>> {
-        let mut revision = self.standing(draft)?.revision;
+        // Only a new account is absent by now.
+        let mut revision = draft.open_items(&self.id)?.map_or(1, |account| account.revision);
         if let Some(update) = &self.transaction.update {
             let before = draft.account_named(&self.id)?.ok_or(Refusal::AccountNotFound)?;
             let mut after = before.clone();

@@ -1,10 +1,11 @@
-//! Requests about the items of an account.
+//! Requests about the items of an account or the realm.
 
 use std::ops::RangeInclusive;
 
-use holdfast_types::{AccountId, ItemPlace, ItemValue, Millis};
+use holdfast_types::{AccountId, ItemPlace, ItemValue, Millis, Stamp};
 
-use super::{ChangeIdentifiers, Update};
+use super::{ChangeIdentifiers, NewAccount, Update};
+use crate::ExpiryKey;
 
 /// Changes of accounts and their items that take effect together. A call about a single item is a
 /// transaction with one step.
@@ -12,13 +13,17 @@ use super::{ChangeIdentifiers, Update};
 pub struct Transaction {
     /// If set, the etag that the account must have.
     pub etag: Option<String>,
+    /// Whether the account must be active.
+    pub needs_active: bool,
+    /// The account that a part creates.
+    pub create: Option<Box<NewAccount>>,
     /// The change of the account's fields. Its etag is ignored.
     pub update: Option<Box<Update>>,
     /// The change of its identifiers. Its etag is ignored.
     pub identifiers: Option<ChangeIdentifiers>,
     /// The steps. All their conditions are checked before the first action.
     pub steps: Vec<ItemStep>,
-    /// Whether the account is the one that has the unique key of the only step.
+    /// Whether the only step names no account. Its item is the realm's, or has a unique key.
     pub by_key: bool,
     /// The accounts of a transaction that names several. Its other fields are empty then.
     pub parts: Vec<Part>,
@@ -27,16 +32,21 @@ pub struct Transaction {
 /// What a transaction does in one of its accounts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Part {
-    /// The account.
-    pub account: AccountId,
-    /// Its etag, update and steps. The other fields are empty.
+    /// The account, or the realm. `None`: the part creates the account of the request.
+    pub account: Option<AccountId>,
+    /// What it does. It has neither identifiers nor parts.
     pub transaction: Transaction,
 }
 
 impl Transaction {
     /// Whether the account itself changes.
     pub fn changes_account(&self) -> bool {
-        self.update.is_some() || self.identifiers.is_some()
+        self.update.is_some() || self.identifiers.is_some() || self.create.is_some()
+    }
+
+    /// Whether one of its parts creates an account.
+    pub fn creates(&self) -> bool {
+        self.parts.iter().any(|part| part.transaction.create.is_some())
     }
 
     /// Whether it may store new data.
@@ -115,6 +125,14 @@ pub enum StepPath {
 }
 
 impl StepPath {
+    /// The position in `writes`.
+    pub(crate) fn write(self) -> Option<usize> {
+        match self {
+            StepPath::Write(at) => Some(at),
+            _ => None,
+        }
+    }
+
     /// The path of one of the step's fields. A request about one item has `name` for two of them.
     pub fn field(self, field: &str) -> String {
         match self {
@@ -138,6 +156,8 @@ pub enum ItemCondition {
     Present,
     /// It exists and has this etag.
     Etag(String),
+    /// It exists and has this value.
+    Value(ItemValue),
 }
 
 /// What happens to an item.
@@ -187,6 +207,19 @@ pub enum Expiry {
     At(Millis),
     /// This many milliseconds after the request takes effect.
     After(u64),
+    /// Never.
+    Never,
+}
+
+impl Expiry {
+    /// That of a put. An item that comes back from an export gets no default.
+    pub(crate) fn of_put(self, restored: Option<Millis>) -> Self {
+        if self == Expiry::Default && restored.is_some() {
+            Expiry::Never
+        } else {
+            self
+        }
+    }
 }
 
 /// One step of a pass over the items of an account. The leader finds its items with a scan, because
@@ -203,4 +236,17 @@ pub struct Tidy {
     pub places: Vec<ItemPlace>,
     /// When the first of the other items expires.
     pub next_expiry: Option<Millis>,
+}
+
+/// Some of what a scan of the index of expiries has found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expire {
+    /// The revision of the inventory that the scan has seen.
+    pub revision: u64,
+    /// The first entry of the whole index at that revision.
+    pub first: Option<Stamp>,
+    /// Entries whose time has come.
+    pub entries: Vec<ExpiryKey>,
+    /// Whether the scan has ended before the last such entry. Only its last step says so.
+    pub has_more: bool,
 }

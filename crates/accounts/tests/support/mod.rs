@@ -206,7 +206,7 @@ impl World {
                 DueAction::PurgeAccount => format!("due {}", self.time(key.deadline)),
                 DueAction::EndRestrictions => format!("end {}", self.time(key.deadline)),
                 DueAction::EndMerge => format!("merge-end {}", self.time(key.deadline)),
-                DueAction::TidyItems => format!("tidy {}", self.time(key.deadline)),
+                DueAction::TidyItems | DueAction::ExpireItems => format!("tidy {}", self.time(key.deadline)),
             },
             RowKey::Realm(number) => format!("realm {}", number.0),
             RowKey::Credentials(id) => format!("credentials {id}"),
@@ -217,6 +217,7 @@ impl World {
             RowKey::Retired(id) => format!("retired {id}"),
             RowKey::Inventory(id) => format!("inventory {id}"),
             RowKey::Item(key) => format!("item {} {:?}", key.account, key.place),
+            RowKey::Expiry(key) => format!("expiry {:?}", key.place),
             RowKey::Held(key) => format!("held {}@{}", key.account, key.revision),
         }
     }

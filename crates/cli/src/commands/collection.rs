@@ -39,7 +39,7 @@ pub(crate) struct Set {
     /// The largest value [at first: 65536].
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
     value_bytes_max: Option<u32>,
-    /// The most items of one account [at first: 10000].
+    /// The most items of one account, or of the realm [at first: 10000, or 1000000000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     items_max: Option<u64>,
     /// Items without an expiry of their own expire after this time, such as 30d. 0s: never.
@@ -59,6 +59,17 @@ pub(crate) struct Set {
     /// chosen only when the collection is declared [at first: false].
     #[arg(long, value_name = "BOOL")]
     unique_keys: Option<bool>,
+    /// Whose items it has. This can be chosen only when the collection is declared [at first:
+    /// account].
+    #[arg(long, value_enum)]
+    owner: Option<Owner>,
+    /// The longest lifetime that a write may give an item of the realm. 0s: --default-ttl, or any
+    /// with --no-personal-data.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
+    ttl_max: Option<Duration>,
+    /// Declares that no item of the realm's collection is about a person, so that none has to expire.
+    #[arg(long, value_name = "BOOL")]
+    no_personal_data: Option<bool>,
     #[command(flatten)]
     why: Why,
 }
@@ -72,6 +83,15 @@ enum OnMerge {
     SetAside,
     /// They are deleted at once.
     Delete,
+}
+
+/// Whose items a collection has.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Owner {
+    /// Each item belongs to an account.
+    Account,
+    /// The items have no account. Commands take `-` in its place.
+    Realm,
 }
 
 /// Remove a collection from the realm's rules.
@@ -122,6 +142,8 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "ON MERGE",
             "SECRET",
             "UNIQUE KEYS",
+            "OWNER",
+            "TTL MAX",
         ];
         output::table(&head, config.collections.iter().map(row).collect())
     })
@@ -150,6 +172,16 @@ impl Set {
         if let Some(ttl) = self.default_ttl {
             collection.default_ttl = (!ttl.is_zero()).then(|| time::duration(ttl));
         }
+        collection.no_personal_data = self.no_personal_data.unwrap_or(collection.no_personal_data);
+        if let Some(ttl) = self.ttl_max {
+            collection.ttl_max = (!ttl.is_zero()).then(|| time::duration(ttl));
+        }
+        if let Some(owner) = self.owner {
+            collection.set_owner(match owner {
+                Owner::Account => v1::CollectionOwner::Account,
+                Owner::Realm => v1::CollectionOwner::Realm,
+            });
+        }
         if let Some(fate) = self.on_merge {
             collection.set_on_merge(match fate {
                 OnMerge::Move => v1::OnMerge::Move,
@@ -165,6 +197,11 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
         .on_merge()
         .as_str_name()
         .trim_start_matches("ON_MERGE_");
+    let (owner, ttl_max) = match (collection.owner(), collection.no_personal_data) {
+        (v1::CollectionOwner::Realm, true) => ("realm (no personal data)", collection.ttl_max),
+        (v1::CollectionOwner::Realm, false) => ("realm", collection.ttl_max.or(collection.default_ttl)),
+        _ => ("account", None),
+    };
     vec![
         name.clone(),
         role_names(collection.read_roles()).join(","),
@@ -183,5 +220,7 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
         fate.to_lowercase().replace('_', "-"),
         collection.secret.map_or("-".to_owned(), |is| is.to_string()),
         collection.unique_keys().to_string(),
+        owner.to_owned(),
+        ttl_max.map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
     ]
 }

@@ -34,7 +34,7 @@ pub(crate) struct Undo {
     #[arg(long, value_name = "ID", group = "job", value_parser = RequestId::parse)]
     by_import: Option<RequestId>,
     /// Only the changes of this account. May be repeated.
-    #[arg(long, value_name = "ID", group = "job", value_parser = |id: &str| AccountId::new(id))]
+    #[arg(long, value_name = "ID", group = "job", value_parser = |id: &str| AccountId::of_owner(id))]
     account: Vec<AccountId>,
     /// A moment before the job began, such as 2026-01-31T14:00:00Z or 14:00, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = moment)]

@@ -1,5 +1,5 @@
 //! Makes the changes of accounts whose time has come: purges, the ends of restrictions and of the
-//! time to undo a merge, and the steps of passes over items.
+//! time to undo a merge, and the steps that remove items.
 
 mod pace;
 
@@ -16,7 +16,7 @@ use holdfast_markers::reached;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::due::{DueRow, dues_until};
-use holdfast_types::{Bucket, Millis};
+use holdfast_types::{Bucket, Stamp};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
@@ -61,7 +61,8 @@ async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Fail
     while let Some(first) = next {
         let due = duty.read(move |input| {
             // A pass also finishes purges and merges, so it does not wait for a confirmed time.
-            let is_held = |row: &DueRow| !is_pass(row) && row.key.deadline > input.sure_time;
+            let is_held =
+                |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
             dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
                 .filter(|row| !row.as_ref().is_ok_and(is_held))
                 .take(DUE_MAX)
@@ -86,7 +87,16 @@ async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Fail
 }
 
 fn is_pass(row: &DueRow) -> bool {
-    row.action.value == DueAction::TidyItems
+    matches!(row.action.value, DueAction::TidyItems | DueAction::ExpireItems)
+}
+
+/// How many items a request removes, and whether more steps follow it.
+fn extent(request: &Request) -> (usize, bool) {
+    match &request.operation {
+        Operation::Tidy(step) => (step.places.len(), step.through.is_some()),
+        Operation::Expire(step) => (step.entries.len(), step.has_more),
+        _ => (0, false),
+    }
 }
 
 /// Returns whether some passes are unfinished.
@@ -102,9 +112,10 @@ async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>
                 .filter(|_| is_pass(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
-            let (more, items) = budget::urgent_if(urgent.is_some(), step(calls, duty, rows)).await?;
-            unfinished.extend(more);
-            pace.end(rows.len(), items);
+            // The realm's items have a single deadline, so that one may need many steps at once.
+            let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, ENTRIES_MAX);
+            unfinished
+                .extend(budget::urgent_if(urgent.is_some(), step(calls, duty, pace, rows, steps)).await?);
         }
         due = unfinished;
     }
@@ -120,40 +131,49 @@ struct Entry {
     items: usize,
 }
 
-/// Returns the rows of the passes that have more steps, and the number of items that were removed.
-async fn step(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<(Vec<DueRow>, usize), Failure> {
-    let entries = entries(calls, duty, rows).await?;
+/// Returns the rows of the passes that have more steps.
+async fn step(
+    calls: &Calls,
+    duty: &Duty,
+    pace: &mut Pace,
+    rows: &[DueRow],
+    steps: usize,
+) -> Result<Vec<DueRow>, Failure> {
+    let entries = entries(calls, duty, rows, steps).await?;
+    let passes = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
     let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
     let carried_out = stream::iter(entries).map(|entry| carry_out(calls, duty, entry));
-    Ok((carried_out.buffered(at_once).try_concat().await?, items))
+    let unfinished = carried_out.buffered(at_once).try_concat().await?;
+    pace.end(passes, items);
+    Ok(unfinished)
 }
 
 /// Reads what the changes need. Removes the deadlines for which nothing is left to do.
-async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<Vec<Entry>, Failure> {
+async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> Result<Vec<Entry>, Failure> {
     let turn = duty.turn().await;
     let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
         duty.read(move |input| {
-            let request = |row| due_request(&input.view, &input.shard.keys.ring, row, input.sure_time);
+            let now = Stamp::in_era(input.state.stamp.era(), input.sure_time);
+            let request = |row| due_requests(&input.view, &input.shard.keys.ring, row, now, steps);
             rows.iter().map(request).collect::<Result<Vec<_>, _>>()
         })
     });
     let requests = join_all(read).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     drop(turn);
     let (mut entries, mut orphans) = (Vec::<Entry>::new(), Mutation::default());
-    for (request, row) in requests.into_iter().flatten().zip(rows) {
-        let Some(request) = request else {
+    for (requests, row) in requests.into_iter().flatten().zip(rows) {
+        if requests.is_empty() {
             orphans.writes.push(row.removal());
-            continue;
-        };
-        let has_room = |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < TOGETHER;
-        let mut entry = entries.pop_if(has_room).unwrap_or_default();
-        if let Operation::Tidy(step) = &request.operation {
-            entry.items += step.places.len();
         }
-        entry.rows.push(row.clone());
-        entry.requests.push(request);
-        entries.push(entry);
+        for request in requests {
+            let has_room = |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < TOGETHER;
+            let mut entry = entries.pop_if(has_room).unwrap_or_default();
+            entry.items += extent(&request).0;
+            entry.rows.push(row.clone());
+            entry.requests.push(request);
+            entries.push(entry);
+        }
     }
     if !orphans.writes.is_empty() {
         let term = proposal::leading(&calls.shard)?;
@@ -165,9 +185,7 @@ async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow]) -> Result<Vec<Entr
 /// Returns the rows of the passes that have more steps.
 async fn carry_out(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>, Failure> {
     let Entry { rows, requests, .. } = entry;
-    let has_more =
-        |request: &Request| matches!(&request.operation, Operation::Tidy(step) if step.through.is_some());
-    let has_more: Vec<bool> = requests.iter().map(has_more).collect();
+    let has_more: Vec<bool> = requests.iter().map(|request| extent(request).1).collect();
     let _turn = duty.turn().await;
     let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
     let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
@@ -210,16 +228,17 @@ fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -
     Ok(())
 }
 
-/// The request that carries out a due change. `None`: its realm or its items are gone.
-fn due_request(
+/// The requests that carry out a due change, at most `steps`. Empty: its realm or its items are gone.
+fn due_requests(
     view: &Arc<dyn View>,
     ring: &Keyring,
     row: &DueRow,
-    now: Millis,
-) -> Result<Option<Request>, EngineError> {
+    now: Stamp,
+    steps: usize,
+) -> Result<Vec<Request>, EngineError> {
     let realm = schema::realm::read(&**view, row.realm)?.map(|realm| realm.value);
     let Some(realm) = realm.filter(|realm| realm.deletion.is_none_or(|deletion| !deletion.purged)) else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let (deadline, account) = (row.key.deadline, &row.key.subject);
     let (operation, reason) = match row.action.value {
@@ -232,10 +251,19 @@ fn due_request(
             Operation::Lifecycle(Lifecycle::EndMerge { deadline }),
             "the time to undo the merge is over",
         ),
-        DueAction::TidyItems => match schema::item::tidy_step(&**view, ring, &realm, account, now)? {
-            Some(step) => (Operation::Tidy(step), ""),
-            None => return Ok(None),
-        },
+        DueAction::TidyItems => {
+            match schema::item::tidy_step(&**view, ring, &realm, account, now.millis())? {
+                Some(step) => (Operation::Tidy(step), ""),
+                None => return Ok(Vec::new()),
+            }
+        }
+        DueAction::ExpireItems => {
+            let request = |step| tidying::request(row.realm, account, Operation::Expire(step), "");
+            return Ok(schema::expiry::steps(&**view, &realm, now, steps)?
+                .into_iter()
+                .map(request)
+                .collect());
+        }
     };
-    Ok(Some(tidying::request(row.realm, account, operation, reason)))
+    Ok(vec![tidying::request(row.realm, account, operation, reason)])
 }

@@ -8,7 +8,7 @@
 use holdfast_accounts::{self as accounts, Versioned, View as _, kind};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::{ChangeLog, Found};
-use holdfast_types::OlderChange;
+use holdfast_types::{Account, OlderChange};
 use holdfast_wire::convert::changes::ListAccountChanges;
 use holdfast_wire::convert::cursor;
 use holdfast_wire::status::Problem;
@@ -36,12 +36,10 @@ pub(super) async fn page(
     let found = fresh
         .read(|rows| accounts::find_account(rows, &list.account))
         .await?;
-    let Some(Versioned {
-        value: account,
-        stamp,
-    }) = found
-    else {
-        return Err(Problem::not_readable(None).into());
+    let (account, stamp) = match found {
+        Some(Versioned { value, stamp }) => (value, Some(stamp)),
+        None if list.account.is_realm() => (Account::of_realm(), None),
+        None => return Err(Problem::not_readable(None).into()),
     };
     let account = fresh
         .read(|rows| accounts::note_survivor(rows, account.clone()))
@@ -60,7 +58,7 @@ pub(super) async fn page(
             .await?;
         inventory.and_then(|row| row.value.newest_event(row.stamp))
     } else {
-        Some(stamp)
+        stamp
     };
     let mut next = list.place.or(newest.map(OlderChange::At));
     let may_read =

@@ -10,10 +10,12 @@ use std::time::Duration;
 use holdfast_accounts::{self as accounts, Found, ItemKey, Keyed, View as _, kind};
 use holdfast_api::methods;
 use holdfast_markers::planted;
+use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::{Likely, TOGETHER};
-use holdfast_storage::schema::item::{self, Scanned, Scope};
+use holdfast_storage::schema::RowView;
+use holdfast_storage::schema::item::{self, KeyRange, Scanned, Scope};
 use holdfast_types::{
-    AccountId, AuditKind, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, ItemPlace, Millis,
+    AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, Millis,
     RealmId, Rejection,
 };
 use holdfast_wire::convert::accounts::{account_name, state};
@@ -51,24 +53,53 @@ async fn rows_for<'c>(
     let mut checked = None;
     for (at, key) in get.keys.iter().enumerate() {
         let collection = &key.place.collection;
-        if checked.replace(collection) != Some(collection) {
-            require_declared(&fresh, collection, || field(at))?;
+        let is_dash = key.account.is_realm();
+        if checked.replace((collection, is_dash)) != Some((collection, is_dash)) {
+            let rules = declared(&fresh, collection, !is_dash, || field(at))?;
             collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+            if is_dash && !rules.unique_keys && rules.of_realm.is_none() {
+                let why = format!(
+                    "the collection \"{collection}\" has no unique keys, so the request must name the account"
+                );
+                return Err(invalid(field(at), why).into());
+            }
         }
     }
     Ok(fresh)
 }
 
-fn require_declared(
-    fresh: &FreshRows<'_>,
+fn invalid(field: impl Into<String>, why: impl Into<String>) -> Rejection {
+    Rejection::Invalid(vec![FieldViolation::new(field.into(), why.into())])
+}
+
+/// The rules of the collection that a request names. `in_account`: it also names an account.
+fn declared<'f>(
+    fresh: &'f FreshRows<'_>,
     collection: &str,
+    in_account: bool,
     field: impl FnOnce() -> String,
-) -> Result<(), Rejection> {
-    if fresh.realm().config.collections.contains_key(collection) {
-        return Ok(());
+) -> Result<&'f Collection, Rejection> {
+    let why = match fresh.realm().config.collections.get(collection) {
+        None => format!("the realm has not declared the collection \"{collection}\""),
+        Some(rules) if in_account && rules.of_realm.is_some() => {
+            format!("the collection \"{collection}\" belongs to the realm, so the account must be `-`")
+        }
+        Some(rules) => return Ok(rules),
+    };
+    Err(invalid(field(), why))
+}
+
+/// Reads an item. In a collection with unique keys, `-` stands for the account that has the key.
+fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
+    let rules = || rows.realm().config.collections.get(&key.place.collection);
+    if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
+        return accounts::find_item(rows, key, clock);
     }
-    let why = format!("the realm has not declared the collection \"{collection}\"");
-    Err(Rejection::Invalid(vec![FieldViolation::new(field(), why)]))
+    Ok(match accounts::look_up_item(rows, &key.place, clock)? {
+        Keyed::Item(account, _, item) => Found::In(account, Some(item)),
+        Keyed::Nothing => Found::In(key.account.clone(), None),
+        Keyed::Moving => Found::Moving,
+    })
 }
 
 /// What an account has, or why its items cannot be read.
@@ -87,7 +118,7 @@ impl Read for v1::GetItemRequest {
         let (fresh, account, item) = loop {
             let fresh = rows_for(calls, call, &get, |_| "name".to_owned()).await?;
             let clock = fresh.expiry_clock()?;
-            let (account, item) = readable(fresh.read(|rows| accounts::find_item(rows, key, clock)).await?)?;
+            let (account, item) = readable(fresh.read(|rows| find(rows, key, clock)).await?)?;
             if fresh
                 .may_serve(item.as_ref().and_then(|item| item.expire_time))
                 .await?
@@ -112,11 +143,16 @@ impl Read for v1::LookupItemRequest {
         let (place, name) = (&lookup.place, &lookup.place.collection);
         loop {
             let fresh = fresh_rows(&calls.shard, &lookup.realm, &lookup.freshness, call.deadline).await?;
-            require_declared(&fresh, name, || "collection".to_owned())?;
+            let rules = declared(&fresh, name, false, || "collection".to_owned())?;
             collections::require(&calls.shard, &call.caller, fresh.realm(), name, Use::Read)?;
-            if !fresh.realm().config.collections[name].unique_keys {
+            if rules.of_realm.is_some() {
+                let why =
+                    format!("\"{name}\" belongs to the realm, so get its items with `-` as the account");
+                return Err(invalid("collection", why).into());
+            }
+            if !rules.unique_keys {
                 let why = format!("\"{name}\" has no unique keys, so only their accounts lead to its items");
-                return Err(Rejection::Invalid(vec![FieldViolation::new("collection", why)]).into());
+                return Err(invalid("collection", why).into());
             }
             let clock = fresh.expiry_clock()?;
             let found =
@@ -168,16 +204,21 @@ async fn batch(
         if bytes > ANSWER_BYTES {
             break;
         }
-        let found = fresh.read_each(keys, |rows, key| accounts::find_item(rows, key, clock));
-        for (found, name) in found.await?.into_iter().zip(&mut names) {
+        let found = fresh.read_each(keys, |rows, key| find(rows, key, clock));
+        for ((found, key), name) in found.await?.into_iter().zip(keys).zip(&mut names) {
             match found {
-                Found::In(_, Some(item)) => {
+                Found::In(owner, Some(item)) => {
                     end = first_end(end, &item);
-                    let item = messages::to_message(name, item);
+                    let shown = if key.account.is_realm() {
+                        messages::item_name(&get.realm, &owner, &key.place)
+                    } else {
+                        name.clone()
+                    };
+                    let item = messages::to_message(shown, item);
                     bytes += item.encoded_len();
                     match bytes <= ANSWER_BYTES {
                         true => answer.items.push(item),
-                        false => answer.unread_names.push(item.name),
+                        false => answer.unread_names.push(name),
                     }
                 }
                 Found::In(_, None) | Found::Refused(_) => answer.not_found_names.push(name),
@@ -198,13 +239,19 @@ impl Read for v1::ListItemsRequest {
         let list = messages::list_items(self)?;
         loop {
             let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
+            let mut owner = list.account.clone();
             if let Some(collection) = &list.collection {
                 if collection != HELD_ITEMS {
-                    require_declared(&fresh, collection, || "parent".to_owned())?;
+                    let rules = declared(&fresh, collection, owner.is_some(), || "parent".to_owned())?;
+                    owner = owner.or(rules.of_realm.map(|_| AccountId::realm()));
                 }
                 collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
             }
-            let owner = match &list.account {
+            if list.descending && (owner.is_none() || list.collection.is_none()) {
+                let why = "needs a `parent` that names one collection of one account, or of the realm";
+                return Err(invalid("descending", why).into());
+            }
+            let owner = match &owner {
                 Some(id) => Some(readable(
                     fresh.read(|rows| accounts::find_inventory(rows, id)).await?,
                 )?),
@@ -239,6 +286,15 @@ async fn record_held(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::
     audit::flush_before_answer(calls, call.deadline).await;
 }
 
+fn range_of(list: &ListItems) -> KeyRange<'_> {
+    KeyRange {
+        prefix: &list.prefix,
+        start: &list.start_key,
+        end: &list.end_key,
+        descending: list.descending,
+    }
+}
+
 /// One page of a list.
 struct Page<'a> {
     /// The time that decides what has expired.
@@ -256,17 +312,17 @@ impl Page<'_> {
     async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
-        let first = account.as_ref().zip(list.collection.as_ref());
-        let first = first.map(|(id, collection)| ItemKey::new(id, &ItemPlace::new(collection, &list.prefix)));
-        let scope = first
-            .as_ref()
-            .map(Scope::Prefix)
-            .or(account.as_ref().map(Scope::Account));
+        let scope = match (&account, &list.collection) {
+            (Some(id), Some(collection)) => Scope::Keys(id, collection, range_of(list)),
+            (Some(id), None) => Scope::Account(id),
+            (None, None) if list.include_realm_items => Scope::Realm,
+            (None, _) => Scope::Accounts,
+        };
         let rows = item::scan(
             &*fresh.view,
             &shard.keys.ring,
             fresh.realm(),
-            scope.unwrap_or(Scope::Realm),
+            scope,
             list.after(fresh.realm())?,
         );
         let mut rows = rows.peekable();
@@ -309,7 +365,7 @@ impl Page<'_> {
             .collection
             .as_ref()
             .map_or(!place.is_internal(), |name| *name == place.collection);
-        if !is_wanted || !place.key.starts_with(&self.list.prefix) {
+        if !is_wanted || !range_of(self.list).has(&place.key) {
             return Ok(false);
         }
         if self.owner.as_ref().is_none_or(|(id, _)| id != account) {

@@ -4,8 +4,8 @@ use std::future::ready;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemAction, Operation};
-use holdfast_types::{ItemPlace, RealmId};
+use holdfast_accounts::ItemKey;
+use holdfast_types::{Item, RealmId};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
 use holdfast_wire::v1;
@@ -45,25 +45,18 @@ impl ItemService for Service {
 struct Asked {
     /// The mask of the account. `None`: the account does not change, and is not returned.
     mask: Option<ReadMask>,
-    /// The item that is taken.
-    taken: Option<ItemPlace>,
+    /// Whether it has `-` in place of the account.
+    by_key: bool,
 }
 
 impl Asked {
     fn of(mutation: &mutations::Mutation) -> Self {
-        let Operation::Transact(transaction) = &mutation.operation else {
-            return Asked {
-                mask: None,
-                taken: None,
-            };
-        };
-        let taken = transaction
-            .steps
-            .iter()
-            .find(|step| step.action == ItemAction::Take);
+        let transaction = mutation.operation.transaction();
         Asked {
-            mask: transaction.changes_account().then(|| mutation.mask.clone()),
-            taken: taken.map(|step| step.place.clone()),
+            mask: transaction
+                .filter(|one| one.changes_account() || one.creates())
+                .map(|_| mutation.mask.clone()),
+            by_key: transaction.is_some_and(|one| one.by_key),
         }
     }
 }
@@ -117,22 +110,31 @@ fn updated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::U
     }
 }
 
-fn taken(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TakeItemResponse {
-    let name = asked
-        .taken
-        .map(|place| items::item_name(realm, &done.account.id, &place));
+fn taken_item(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
+    items::to_message(items::item_name(realm, &key.account, &key.place), item)
+}
+
+fn taken(realm: &RealmId, _: Asked, mut done: Done, consistency_token: Bytes) -> v1::TakeItemResponse {
+    let state = (!done.account.id.is_realm()).then(|| accounts::state(done.account.state()));
     v1::TakeItemResponse {
-        item: name
-            .zip(done.taken)
-            .map(|(name, item)| items::to_message(name, *item)),
+        item: done.taken.pop().map(|one| taken_item(realm, one)),
         account_id: done.account.id.to_string(),
-        account_state: accounts::state(done.account.state()).into(),
+        account_state: state.unwrap_or_default().into(),
         consistency_token,
     }
 }
 
-fn incremented(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::IncrementItemResponse {
+fn incremented(
+    realm: &RealmId,
+    asked: Asked,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::IncrementItemResponse {
+    let found = Some(&done.account.id).filter(|id| asked.by_key && !id.is_realm());
     v1::IncrementItemResponse {
+        account: found
+            .map(|id| accounts::account_name(realm, id))
+            .unwrap_or_default(),
         value: done.items.number,
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
@@ -145,7 +147,17 @@ fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Byte
         item_etag: part.item_revision.to_string(),
         revision: part.revision,
     });
+    // A retry could not return these two fields.
+    let taken = done.taken.into_iter().map(|one| v1::Item {
+        etag: String::new(),
+        expire_time: None,
+        ..taken_item(realm, one)
+    });
     let mut response = v1::TransactResponse {
+        taken: taken.collect(),
+        account: asked
+            .mask
+            .map(|mask| mask.apply(accounts::to_message(realm, done.account))),
         parts: parts.collect(),
         counters: done.items.counters,
         consistency_token,
@@ -153,9 +165,6 @@ fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Byte
     };
     if response.parts.is_empty() {
         response.item_etag = done.items.revision.to_string();
-        response.account = asked
-            .mask
-            .map(|mask| mask.apply(accounts::to_message(realm, done.account)));
         response.revision = done.revision;
     }
     response

@@ -24,7 +24,7 @@ use crate::calls::router::Mutation;
 use crate::shard::reads::{fresh_view, read_barrier};
 use crate::shard::{Shard, realms, rules};
 use crate::write::change::{Basis, Decision};
-use crate::write::{features, unique_keys};
+use crate::write::{declarations, features};
 
 #[tonic::async_trait]
 impl RealmService for Service {
@@ -42,7 +42,7 @@ impl RealmService for Service {
     ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
         // The leader may run an earlier release.
         let message = request.get_mut();
-        messages::insist_on_unique_keys(message.realm.as_ref(), message.update_mask.as_mut());
+        messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, messages::update_realm).await
     }
 
@@ -51,7 +51,7 @@ impl RealmService for Service {
         mut request: Request<v1::CreateRealmRequest>,
     ) -> Result<Response<v1::CreateRealmResponse>, Status> {
         let message = request.get_mut();
-        messages::insist_on_unique_keys(message.realm.as_ref(), message.update_mask.as_mut());
+        messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, realm_life::create_realm).await
     }
 }
@@ -89,7 +89,7 @@ impl Mutation for v1::UpdateRealmRequest {
     ) -> Result<v1::UpdateRealmResponse, Failure> {
         let mut update = messages::update_realm(self)?;
         call.complete(&mut update.actor);
-        Box::pin(check_unique_keys(calls, &update, call)).await?;
+        Box::pin(check_declarations(calls, &update, call)).await?;
         let basis = Basis::Acknowledged(call.deadline);
         let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call);
         let changed = calls.writer.change("the realm's rules", basis, decide).await?;
@@ -129,7 +129,7 @@ pub(super) fn as_expected(
 }
 
 /// This may wait for a scan, so it comes before the decision. The etag ties both to the same rules.
-async fn check_unique_keys(
+async fn check_declarations(
     calls: &Calls,
     update: &messages::UpdateRealm,
     call: &Call,
@@ -141,7 +141,7 @@ async fn check_unique_keys(
     let view = calls.shard.group.view();
     let realm = &as_expected(&calls.shard, &view, &update.realm, &update.etag)?.value;
     let after = update.rules.apply(&realm.config);
-    unique_keys::check(&calls.writer, view, realm, &after, call.deadline).await
+    declarations::check(&calls.writer, view, realm, &after, call.deadline).await
 }
 
 /// The realm after an update.

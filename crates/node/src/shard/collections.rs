@@ -59,11 +59,21 @@ pub(crate) fn require_for(
     realm: &Realm,
     transaction: &Transaction,
 ) -> Result<(), Failure> {
+    if transaction.creates() {
+        rules::require(shard, caller, Some(&realm.id), &[Role::Application, Role::Login])?;
+    }
+    let is_unique = |name: &str| {
+        realm
+            .config
+            .collections
+            .get(name)
+            .is_some_and(|one| one.unique_keys)
+    };
     let mut needed = BTreeSet::new();
     for step in transaction.all_steps() {
         let uses: &[Use] = match step.action {
             // Finding the account of a key is a read.
-            _ if transaction.by_key => &[Use::Read, Use::Write],
+            _ if transaction.by_key && is_unique(&step.place.collection) => &[Use::Read, Use::Write],
             ItemAction::Keep => &[Use::Read],
             ItemAction::Take | ItemAction::Update { .. } | ItemAction::Add { .. } => &[Use::Read, Use::Write],
             ItemAction::Put { .. } | ItemAction::Delete | ItemAction::Clear => &[Use::Write],

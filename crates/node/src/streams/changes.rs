@@ -11,7 +11,7 @@ use holdfast_wire::v1;
 pub(crate) fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>) -> v1::AccountChange {
     let time = change.event.stamp.millis();
     let mut change = change.event.value;
-    if !account.is_some_and(|account| may_have_reason(account, &change, time)) {
+    if !change.account.is_realm() && !account.is_some_and(|account| may_have_reason(account, &change, time)) {
         change.actor.reason.clear();
         // Keys may be personal, too.
         change.items.clear();

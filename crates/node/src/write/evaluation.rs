@@ -5,14 +5,12 @@ use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
 use holdfast_accounts::{
-    self as accounts, EvaluateError, Evaluation, ItemAction, ItemKey, ItemsDone, Operation, Outcome, Plan,
-    Request, Right, View as _, kind,
+    self as accounts, EvaluateError, Evaluation, ItemsDone, Outcome, Plan, Request, Right, View as _,
 };
 use holdfast_markers::planted;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{
-    AccessRules, AccountState, ClockDoubt, ItemPlace, Millis, Realm, Refusal, Rejection, Role, Stamp,
-    span_text,
+    AccessRules, Account, AccountState, ClockDoubt, Millis, Realm, Refusal, Rejection, Role, Stamp, span_text,
 };
 use holdfast_wire::status::{Problem, Reason};
 
@@ -149,7 +147,7 @@ pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done,
         revision,
         action,
         items,
-        taken: plan.taken.map(Box::new),
+        taken: plan.taken,
         credentials_ignored: plan.credentials_ignored,
         realm: request.realm,
         index,
@@ -183,29 +181,28 @@ fn replayed(
         Ok(parts) => parts,
         Err(refused) => return failed(refused),
     };
-    let Some(account) = rows.account(&id)?.map(|found| found.value) else {
+    let account = match id.is_realm() {
+        true => Some(Account::of_realm()),
+        false => rows.account(&id)?.map(|found| found.value),
+    };
+    let Some(account) = account else {
         return Ok(NoPlan::Inconsistent("a recorded change has no account".into()));
     };
-    let mut taken = None;
-    if matches!(&request.operation, Operation::Transact(all) if all.steps.iter().any(|step| step.action == ItemAction::Take))
-    {
-        let key = ItemKey::new(&id, &ItemPlace::of_taken(items.revision));
-        let inventory = rows
-            .get::<kind::Inventory>(&id)?
-            .map(|row| row.value)
-            .unwrap_or_default();
-        let kept = rows.get::<kind::Item>(&key)?.map(|row| row.value);
-        taken = match kept.filter(|kept| !inventory.has_deleted(&key.place.collection, kept)) {
-            Some(kept) => Some(Box::new(accounts::as_it_was_taken(kept, &items))),
-            None if account.state() == AccountState::Deleted => {
-                return failed(Problem::refused(&Refusal::AccountPurged, &request.operation));
-            }
-            None => {
-                let why = "this request has taken the item, but its value is no longer kept";
-                return failed(Problem::new(Reason::RequestIdExpired, why).of_request_id());
-            }
-        };
-    }
+    let taken = match request.operation.transaction() {
+        Some(all) => accounts::taken_by(rows, all, &id, &items)?,
+        None => Some(Vec::new()),
+    };
+    let taken = match taken {
+        Some(taken) => taken,
+        // This says that the request has left no effect, which is not true of other accounts.
+        None if account.state() == AccountState::Deleted && items.parts.is_empty() => {
+            return failed(Problem::refused(&Refusal::AccountPurged, &request.operation));
+        }
+        None => {
+            let why = "this request has taken the item, but its value is no longer kept";
+            return failed(Problem::new(Reason::RequestIdExpired, why).of_request_id());
+        }
+    };
     Ok(NoPlan::Replayed(Box::new(Ok(Done {
         account,
         revision,

@@ -1,10 +1,10 @@
 //! The newest [`Feature`] that an operation or the rules of a realm need.
 
 use holdfast_accounts::{
-    IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemAction, ItemStep, Lifecycle,
-    NewAccount, NewRestriction, Operation, StepPath, Transaction, Use,
+    Expiry, IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemAction, ItemCondition,
+    ItemStep, Lifecycle, NewAccount, NewRestriction, Operation, StepPath, Transaction, Use,
 };
-use holdfast_types::{CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig};
+use holdfast_types::{AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig};
 
 /// The newest of the features that are used.
 pub(crate) fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
@@ -60,6 +60,7 @@ pub(crate) fn of_operation(operation: &Operation) -> Feature {
         Operation::Lifecycle(_) => Feature::Lifecycle,
         Operation::Transact(transaction) => of_transaction(transaction),
         Operation::Tidy(_) => Feature::Items,
+        Operation::Expire(_) => Feature::RealmItems,
         Operation::Privacy(_) => Feature::Consent,
     }
 }
@@ -94,17 +95,45 @@ fn of_use(what: Use) -> Feature {
     }
 }
 
-/// Release 0.3.0 could not read the record of some transactions, or recognise their retries.
+/// Earlier releases could not read the record of some transactions, or recognise their retries. A
+/// step in a collection of the realm needs no more than that collection does.
 fn of_transaction(transaction: &Transaction) -> Feature {
-    let is_new = |step: &ItemStep| match step.action {
-        ItemAction::Update { .. } => true,
-        ItemAction::Add { .. } => step.path != StepPath::Alone,
-        _ => false,
+    let of_step = |step: &ItemStep| match (&step.action, step.path == StepPath::Alone) {
+        _ if matches!(step.condition, ItemCondition::Value(_)) => Feature::RealmItems,
+        (ItemAction::Add { bounds, .. }, true) if bounds.is_some() || transaction.by_key => {
+            Feature::RealmItems
+        }
+        (ItemAction::Take, false)
+        | (
+            ItemAction::Update {
+                expiry: Expiry::Never,
+                ..
+            },
+            _,
+        ) => Feature::RealmItems,
+        (ItemAction::Update { .. }, _) | (ItemAction::Add { .. }, false) => Feature::Transactions,
+        _ => Feature::Items,
     };
-    match transaction.by_key || !transaction.parts.is_empty() || transaction.steps.iter().any(is_new) {
-        true => Feature::Transactions,
-        false => Feature::Items,
-    }
+    let parts = || transaction.parts.iter();
+    let own = newest([
+        (true, Feature::Items),
+        (
+            transaction.by_key || !transaction.parts.is_empty(),
+            Feature::Transactions,
+        ),
+        (transaction.needs_active, Feature::RealmItems),
+        (
+            parts().any(|part| part.account.as_ref().is_none_or(AccountId::is_realm)),
+            Feature::RealmItems,
+        ),
+    ]);
+    let parts = parts().map(|part| of_transaction(&part.transaction));
+    transaction
+        .steps
+        .iter()
+        .map(of_step)
+        .chain(parts)
+        .fold(own, Feature::max)
 }
 
 /// What all members must support before these rules are proposed. Earlier releases would drop the
@@ -126,5 +155,6 @@ pub(crate) fn of_rules(config: &RealmConfig) -> Feature {
         (config.mirror.is_some() || !config.username_issuer.is_empty(), Feature::Moves),
         (collections().any(|one| one.secret.is_some()), Feature::SecretCollections),
         (collections().any(|one| one.unique_keys), Feature::Transactions),
+        (collections().any(|one| one.of_realm.is_some()), Feature::RealmItems),
     ])
 }

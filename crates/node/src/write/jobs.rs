@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use holdfast_accounts::{ImportAction, ItemsDone, Request};
+use holdfast_accounts::{ImportAction, ItemKey, ItemsDone, Request};
 use holdfast_consensus::{Committed, ProposeError};
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
@@ -35,7 +35,7 @@ pub(crate) struct Done {
     pub(crate) credentials_ignored: u32,
     /// What a transaction did with items.
     pub(crate) items: ItemsDone,
-    pub(crate) taken: Option<Box<Item>>,
+    pub(crate) taken: Vec<(ItemKey, Item)>,
     /// The realm.
     pub(crate) realm: RealmNumber,
     /// A log index at or after the entry of this change.

@@ -18,6 +18,7 @@
 //! needs.
 
 pub(crate) mod change;
+pub(crate) mod declarations;
 mod evaluation;
 mod evaluator;
 pub(crate) mod feature_level;
@@ -28,7 +29,6 @@ mod preparation;
 pub(crate) mod proposal;
 mod queue;
 pub(crate) mod sequencer;
-pub(crate) mod unique_keys;
 mod usage;
 
 use std::future::ready;
@@ -65,7 +65,7 @@ pub(crate) struct Writer {
     queue: Queue,
     row_memory: RowMemory,
     latches: Latches,
-    scans: unique_keys::Scans,
+    scans: declarations::Scans,
     items_written: AtomicU64,
 }
 
@@ -78,7 +78,7 @@ impl Writer {
             queue: Queue::new(),
             row_memory: RowMemory::new(),
             latches: Latches::new(),
-            scans: unique_keys::Scans::default(),
+            scans: declarations::Scans::default(),
             items_written: AtomicU64::new(0),
         }
     }

@@ -64,6 +64,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("ITEM_NOT_FOUND", "Treat the item as absent. After a take, another request may have got it."),
     ("ITEM_EXISTS", "Read the item and decide again, or choose another key."),
     ("ITEM_KEY_UNAVAILABLE", "Choose another key. This one is free once its item is deleted or has expired."),
+    ("ITEM_VALUE_MISMATCH", "Nothing has changed. If the value is a code that a person has typed, count the attempts."),
     ("COUNTER_OUT_OF_BOUNDS", "Nothing has changed. Once the counter allows it, try again with a new request ID."),
     ("REALM_MIRRORED", "Make the change in the other database. After the switch, try again with a new request ID."),
     ("ACCOUNT_DIFFERS", "Import the item with the mode MIRROR, or correct its source."),

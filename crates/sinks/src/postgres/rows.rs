@@ -22,6 +22,10 @@ impl Rows {
     pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Error> {
         let mut accounts = BTreeMap::new();
         for change in changes {
+            // The realm's own items have no account.
+            if change.account.is_none() && change.kind() == v1::ChangeKind::ItemsChanged {
+                continue;
+            }
             let Some(account) = change.account else {
                 let why = "the cluster sent a change without the account";
                 return Err(Error::new(ErrorKind::Internal, why));

@@ -58,7 +58,7 @@ pub fn decode_key(key: &[u8]) -> Result<AccountKey, Damaged> {
     Ok(AccountKey {
         slot: Slot(u16::from_be_bytes(*slot)),
         realm: RealmNumber(u32::from_be_bytes(*realm)),
-        id: AccountId::new(id).map_err(|_| bad())?,
+        id: AccountId::of_owner(id).map_err(|_| bad())?,
     })
 }
 

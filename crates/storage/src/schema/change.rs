@@ -85,7 +85,7 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
         .into_iter()
         .map(|kind| identifier_kind(FAMILY, kind));
     let actor = event.actor.unwrap_or_default();
-    let account_id = |id: String| AccountId::new(id).map_err(|error| Damaged::new(FAMILY, error.reason));
+    let account_id = |id: String| AccountId::of_owner(id).map_err(|error| Damaged::new(FAMILY, error.reason));
     let other_account = Some(event.other_account).filter(|id| !id.is_empty());
     let decoded = ChangeEvent {
         kind: kind_from_proto(event.kind)?,

@@ -1,6 +1,6 @@
 //! The collections and shares in the record of a realm.
 
-use holdfast_types::{Collection, Family, OnMerge, Share};
+use holdfast_types::{Collection, Family, OfRealm, OnMerge, Share};
 
 use super::Damaged;
 use super::access::{roles_from_stored, roles_to_stored};
@@ -22,6 +22,10 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
         feed: collection.feed,
         secret: collection.secret,
         unique_keys: collection.unique_keys,
+        of_realm: collection.of_realm.map(|rules| proto::OfRealm {
+            ttl_max_ms: rules.ttl_max_ms,
+            no_personal_data: rules.no_personal_data,
+        }),
         on_merge: on_merge.into(),
     }
 }
@@ -48,6 +52,10 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
         feed: stored.feed,
         secret: stored.secret,
         unique_keys: stored.unique_keys,
+        of_realm: stored.of_realm.map(|rules| OfRealm {
+            ttl_max_ms: rules.ttl_max_ms,
+            no_personal_data: rules.no_personal_data,
+        }),
     })
 }
 

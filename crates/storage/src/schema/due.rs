@@ -59,6 +59,7 @@ fn suffix(action: DueAction) -> &'static str {
         DueAction::EndRestrictions => "/r",
         DueAction::EndMerge => "/m",
         DueAction::TidyItems => "/i",
+        DueAction::ExpireItems => "/e",
     }
 }
 
@@ -82,11 +83,12 @@ pub fn decode_key(key: &[u8]) -> Result<(Bucket, RealmNumber, DueKey), Damaged> 
         Some((subject, "r")) => (subject, DueAction::EndRestrictions),
         Some((subject, "m")) => (subject, DueAction::EndMerge),
         Some((subject, "i")) => (subject, DueAction::TidyItems),
+        Some((subject, "e")) => (subject, DueAction::ExpireItems),
         Some(_) => return Err(bad()),
     };
     let due = DueKey {
         deadline: Millis(u64::from_be_bytes(*deadline)),
-        subject: AccountId::new(subject).map_err(|_| bad())?,
+        subject: AccountId::of_owner(subject).map_err(|_| bad())?,
         action,
     };
     Ok((
@@ -105,6 +107,7 @@ pub fn encode(action: DueAction) -> Bytes {
             DueAction::EndRestrictions => Action::EndRestrictions(proto::EndRestrictions {}),
             DueAction::EndMerge => Action::EndMerge(proto::EndMerge {}),
             DueAction::TidyItems => Action::TidyItems(proto::TidyItems {}),
+            DueAction::ExpireItems => Action::ExpireItems(proto::ExpireItems {}),
         }),
     })
 }
@@ -121,6 +124,7 @@ pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
         Action::EndRestrictions(_) => Ok(DueAction::EndRestrictions),
         Action::EndMerge(_) => Ok(DueAction::EndMerge),
         Action::TidyItems(_) => Ok(DueAction::TidyItems),
+        Action::ExpireItems(_) => Ok(DueAction::ExpireItems),
     }
 }
 

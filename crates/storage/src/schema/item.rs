@@ -7,10 +7,12 @@ mod scan;
 use bytes::Bytes;
 use holdfast_accounts::ItemKey;
 use holdfast_types::{
-    AccountId, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind, Stamp, Tally,
+    AccountId, ExpiryIndex, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind,
+    Stamp, Tally,
 };
 
-pub use self::scan::{Scanned, Scope, next_move, scan, tidy_step, unclaimed_step};
+pub use self::scan::{Census, KeyRange, Scanned, Scope, census_step, inventory, next_move, scan, tidy_step};
+pub(super) use self::scan::{STEP_BYTES_MAX, STEP_ITEMS_MAX};
 use super::{Damaged, account, bytes, credential, message};
 use crate::proto;
 
@@ -111,6 +113,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
         )
     };
     let visited = inventory.visited.clone();
+    let expiries = Some(inventory.expiries).filter(|index| *index != ExpiryIndex::default());
     bytes(&proto::Inventory {
         revision: inventory.revision,
         collections: inventory.collections.iter().map(tally).collect(),
@@ -126,6 +129,12 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
         last_event_stamp: inventory.last_event.map(|stamp| stamp.0),
         has_event: inventory.has_event,
         idle_since_ms: inventory.idle_since.map(|time| time.0),
+        expiries: expiries.map(|index| proto::ExpiryIndex {
+            first_stamp: index.first.map(|stamp| stamp.0),
+            first_new_stamp: index.first_new.map(|stamp| stamp.0),
+            revision: index.revision,
+            due_ms: index.due.map(|time| time.0),
+        }),
     })
 }
 
@@ -170,6 +179,14 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
         last_event: stored.last_event_stamp.map(Stamp),
         has_event: stored.has_event,
         idle_since: stored.idle_since_ms.map(Millis),
+        expiries: stored
+            .expiries
+            .map_or_else(ExpiryIndex::default, |index| ExpiryIndex {
+                first: index.first_stamp.map(Stamp),
+                first_new: index.first_new_stamp.map(Stamp),
+                revision: index.revision,
+                due: index.due_ms.map(Millis),
+            }),
     })
 }
 
@@ -256,6 +273,7 @@ mod tests {
             last_event: Some(Stamp(7)),
             has_event: true,
             idle_since: None,
+            expiries: ExpiryIndex::default(),
         };
         let bytes = "0801120b0a016112060802100318041801220162380540064a060a016112016b50075801";
         assert_eq!(hex(&encode_inventory(&inventory)), bytes);

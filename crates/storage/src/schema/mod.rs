@@ -33,6 +33,7 @@ mod creation;
 pub mod credential;
 mod cursor;
 pub mod due;
+pub mod expiry;
 pub mod founding;
 pub mod give_up;
 pub mod held;
@@ -206,6 +207,7 @@ codecs! {
         account::encode, |key, record| account::decode(key.account.clone(), record);
     Inventory: item::inventory_key, item::encode_inventory, |_, record| item::decode_inventory(record);
     Item: item::key, item::encode, |_, record| item::decode(record);
+    Expiry: expiry::key, |kib| expiry::encode(*kib), |_, record| expiry::decode(record);
     Credentials: account::key, |all| credential::encode(all), |_, record| credential::decode(record);
     Activity: account::key, activity::encode, |_, record| activity::decode(record);
     VerificationCodes: verification::key, |all| verification::encode(all), |_, record| verification::decode(record);

@@ -169,7 +169,8 @@ impl People {
         let has_text =
             !std::mem::take(&mut event.items).is_empty() || reason.is_some_and(|reason| !reason.is_empty());
         let rows = self.realms.get(&RealmNumber(event.realm));
-        let changes = has_text && self.is_erased(rows, &event.account, false)?;
+        let is_realms = rows.is_some() && event.account == AccountId::realm().as_str();
+        let changes = has_text && !is_realms && self.is_erased(rows, &event.account, false)?;
         Ok(changes.then(|| found.map(|event| bytes(&event))))
     }
 

@@ -135,7 +135,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
 }
 
 fn account_id(id: String) -> Result<AccountId, Damaged> {
-    AccountId::new(id).map_err(|error| Damaged::new(FAMILY, error.reason))
+    AccountId::of_owner(id).map_err(|error| Damaged::new(FAMILY, error.reason))
 }
 
 pub(super) fn action_to_proto(action: Option<ImportAction>) -> proto::ImportAction {
@@ -202,6 +202,7 @@ fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
                 ItemObstacle::KeyUnavailable => Obstacle::KeyIsUnavailable(true),
                 ItemObstacle::BelowMinimum => Obstacle::IsBelowMinimum(true),
                 ItemObstacle::AboveMaximum => Obstacle::IsAboveMaximum(true),
+                ItemObstacle::OtherValue => Obstacle::HasOtherValue(true),
             }),
         }),
         Refusal::EtagAhead { current } => Kind::EtagAhead(proto::EtagAhead { current: *current }),
@@ -251,6 +252,7 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
                 Obstacle::KeyIsUnavailable(_) => ItemObstacle::KeyUnavailable,
                 Obstacle::IsBelowMinimum(_) => ItemObstacle::BelowMinimum,
                 Obstacle::IsAboveMaximum(_) => ItemObstacle::AboveMaximum,
+                Obstacle::HasOtherValue(_) => ItemObstacle::OtherValue,
             },
         },
         Kind::EtagAhead(proto::EtagAhead { current }) => Refusal::EtagAhead { current },

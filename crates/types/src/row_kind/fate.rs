@@ -12,7 +12,7 @@ pub enum Fate {
     Tidied,
     /// Its free text is deleted before a pass.
     Redacted,
-    /// It has a keyed hash, and is deleted when its time is over.
+    /// It has a keyed hash or no account, and is deleted when its time is over.
     Expires,
     /// A pass removes it from the files of a node.
     Rewritten,
@@ -35,7 +35,7 @@ impl RowKind {
             Change => (Fate::Redacted, true),
             Audit => (Fate::Redacted, false),
             PurgedRealm | FormerAccount => (Fate::Kept, false),
-            Claim | Request => (Fate::Expires, false),
+            Claim | Request | Expiry => (Fate::Expires, false),
             LogEntry | Staged | Restoring => (Fate::Rewritten, false),
             Due | Erasure | Erased | Realm | Inhabited | Import | Sweep | Usage | Consumer | Retaining
             | LastErasure | Stages | Keys | Visit | LastRealm | PasskeySweep | Member | Backup | Founding

@@ -291,7 +291,10 @@ pub struct ListAccountChanges {
 /// Reads a ListAccountChanges request.
 pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<ListAccountChanges, Rejection> {
     let mut check = Check::new();
-    let named = check.account_name("name", &message.name);
+    let named = match message.of_items {
+        true => check.owner_name("name", &message.name),
+        false => check.account_name("name", &message.name),
+    };
     let page_size = page_size(&mut check, message.page_size);
     let name = if message.of_items {
         format!("{}/collections", message.name)

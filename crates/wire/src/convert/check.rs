@@ -67,6 +67,14 @@ impl Check {
         self.realm_id(field, realm)
     }
 
+    /// Reads the name of an owner of items: that of an account, or with `-` for the realm.
+    pub(super) fn owner_name(&mut self, field: &str, name: &str) -> Option<(RealmId, AccountId)> {
+        match name.strip_suffix("/accounts/-") {
+            Some(realm) => Some((self.realm_name(field, realm)?, AccountId::realm())),
+            None => self.account_name(field, name),
+        }
+    }
+
     /// Reads the name of an account: `realms/{realm}/accounts/{account}`.
     pub fn account_name(&mut self, field: &str, name: &str) -> Option<(RealmId, AccountId)> {
         let parts = name

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_accounts::limits::{COLLECTION_CALLERS_MAX, ITEM_VALUE_BYTES_MAX};
-use holdfast_types::{Collection, OTHER_CALLERS, OnMerge, Role, Share};
+use holdfast_accounts::limits::{COLLECTION_CALLERS_MAX, ITEM_VALUE_BYTES_MAX, REALM_ITEMS_MAX};
+use holdfast_types::{Collection, OTHER_CALLERS, OfRealm, OnMerge, Role, Share};
 
 use super::access::{self, CALLER_BYTES_MAX, roles_to_message};
 use super::check::{Check, entry};
@@ -43,7 +43,9 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
     if message.value_bytes_max > ITEM_VALUE_BYTES_MAX {
         check.wrong(format!("{field}.value_bytes_max"), "must be at most 262,144");
     }
+    let of_realm = of_realm(check, field, message);
     Collection {
+        of_realm,
         read_roles,
         write_roles,
         callers,
@@ -52,7 +54,7 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             .unwrap_or(unset.value_bytes_max),
         items_max: Some(message.items_max)
             .filter(|max| *max > 0)
-            .unwrap_or(unset.items_max),
+            .unwrap_or(of_realm.map_or(unset.items_max, |_| REALM_ITEMS_MAX)),
         default_ttl_ms: message
             .default_ttl
             .and_then(|ttl| ttl_ms(check, &format!("{field}.default_ttl"), ttl)),
@@ -69,6 +71,24 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
             }
         },
     }
+}
+
+fn of_realm(check: &mut Check, field: &str, message: &v1::Collection) -> Option<OfRealm> {
+    let why = match v1::CollectionOwner::try_from(message.owner) {
+        Ok(v1::CollectionOwner::Realm) => {
+            return Some(OfRealm {
+                ttl_max_ms: message
+                    .ttl_max
+                    .and_then(|ttl| ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
+                no_personal_data: message.no_personal_data,
+            });
+        }
+        Ok(_) if message.ttl_max.is_none() && !message.no_personal_data => return None,
+        Ok(_) => "must be REALM with `ttl_max` or `no_personal_data`",
+        Err(_) => "must be ACCOUNT or REALM",
+    };
+    check.wrong(format!("{field}.owner"), why);
+    None
 }
 
 /// Reads the field `callers` of the message in `field`.
@@ -105,6 +125,14 @@ pub(super) fn to_message(collection: &Collection) -> v1::Collection {
         feed: collection.feed,
         secret: collection.secret,
         unique_keys: collection.unique_keys.then_some(true),
+        owner: collection
+            .of_realm
+            .map_or(0, |_| v1::CollectionOwner::Realm.into()),
+        ttl_max: collection
+            .of_realm
+            .and_then(|rules| rules.ttl_max_ms)
+            .map(time::duration_ms),
+        no_personal_data: collection.of_realm.is_some_and(|rules| rules.no_personal_data),
         on_merge: on_merge.into(),
     }
 }

@@ -14,7 +14,7 @@ use super::reads::{Freshness, freshness, page_size};
 use super::{sealed, time};
 use crate::v1;
 
-/// Stands for all accounts or all collections in a list, and for the account of a unique key.
+/// Stands for all accounts or all collections in a list.
 const ALL: &str = "-";
 
 /// The parts of `realms/R/accounts/A/collections/C`, and the rest after the next `/`.
@@ -31,7 +31,7 @@ fn split(name: &str) -> Option<([&str; 3], Option<&str>)> {
 }
 
 impl Check {
-    /// Reads the name of an item.
+    /// Reads the name of an item. Its account may be `-`, whose meaning depends on the collection.
     pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
         let parts = split(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
         let Some((named, key)) = parts else {
@@ -43,27 +43,6 @@ impl Check {
         };
         self.item_key(field, key);
         self.place(field, named, key)
-    }
-
-    /// Reads the name of an item that may have `-` for its account. The account is `None` then.
-    pub(super) fn keyed_name(
-        &mut self,
-        field: &str,
-        name: &str,
-    ) -> Option<(RealmId, Option<AccountId>, ItemPlace)> {
-        if let Some(([realm, ALL, collection], Some(rest))) = split(name)
-            && let Some(key) = rest.strip_prefix("items/")
-        {
-            self.item_key(field, key);
-            self.collection(field, collection);
-            return Some((
-                self.realm_id(field, realm)?,
-                None,
-                ItemPlace::new(collection, key),
-            ));
-        }
-        let (realm, key) = self.item_name(field, name)?;
-        Some((realm, Some(key.account), key.place))
     }
 
     /// Reads the name of an account's collection. The key of the result is empty.
@@ -89,7 +68,10 @@ impl Check {
         [realm, account, collection]: [&str; 3],
         key: &str,
     ) -> Option<(RealmId, ItemKey)> {
-        let (realm, account) = (self.realm_id(field, realm), self.account_id(field, account));
+        let realm = self.realm_id(field, realm);
+        let account = AccountId::of_owner(account)
+            .map_err(|error| self.wrong(field, error.reason))
+            .ok();
         self.collection(field, collection);
         let place = ItemPlace::new(collection, key);
         Some((
@@ -232,12 +214,20 @@ pub fn batch_get_items(message: &v1::BatchGetItemsRequest) -> Result<GetItems, R
 pub struct ListItems {
     /// The realm.
     pub realm: RealmId,
-    /// The account. `None`: all.
+    /// The account. `None`: all, or the realm if the collection is its own.
     pub account: Option<AccountId>,
     /// The collection. `None`: all that callers write.
     pub collection: Option<String>,
     /// The beginning of the keys.
     pub prefix: String,
+    /// The least key.
+    pub start_key: String,
+    /// The key after the last. Empty: none.
+    pub end_key: String,
+    /// Whether the greatest key comes first.
+    pub descending: bool,
+    /// Whether a list of everything has the realm's own items.
+    pub include_realm_items: bool,
     /// The maximum number of items in the response.
     pub page_size: usize,
     /// How fresh the response must be.
@@ -276,13 +266,25 @@ pub fn lists_all_accounts(parent: &str) -> bool {
 
 /// Reads a ListItems request.
 pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection> {
-    const FOREIGN: &str =
-        "belongs to another list; `parent` and `prefix` must be the same as for the previous page";
+    const FOREIGN: &str = "belongs to another list; `parent`, `prefix`, the range and the order must be the same as for the previous page";
     let mut check = Check::new();
     let page_size = page_size(&mut check, message.page_size);
     let freshness = freshness(&mut check, message.consistency);
     let prefix = check.short("prefix", message.prefix, ITEM_KEY_BYTES_MAX);
-    let digest = sealed::digest(&blake3::hash([&message.parent, "/", &prefix].concat().as_bytes()));
+    let start_key = check.short("start_key", message.start_key, ITEM_KEY_BYTES_MAX);
+    let end_key = check.short("end_key", message.end_key, ITEM_KEY_BYTES_MAX);
+    if !end_key.is_empty() && end_key < start_key {
+        check.wrong(
+            "end_key",
+            "is less than `start_key`, which is the lower bound in either order",
+        );
+    }
+    let mut named = [&message.parent, "/", &prefix].concat();
+    // Only if they are used, so that the tokens of earlier releases stay valid.
+    if message.descending || !start_key.is_empty() || !end_key.is_empty() {
+        named += &format!("\0{start_key}\0{end_key}\0{}", message.descending);
+    }
+    let digest = sealed::digest(&blake3::hash(named.as_bytes()));
     let token = Some(&message.page_token).filter(|token| !token.is_empty());
     let after = token.and_then(|token| {
         let position = sealed::of_page_token(digest, token, FOREIGN);
@@ -295,8 +297,14 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
                 check.collection("parent", collection);
             }
             // Its errors would tell how the keys of forbidden collections begin.
-            if collection == ALL && !prefix.is_empty() {
-                check.wrong("prefix", "needs a `parent` that names one collection");
+            for (field, key) in [
+                ("prefix", &prefix),
+                ("start_key", &start_key),
+                ("end_key", &end_key),
+            ] {
+                if collection == ALL && !key.is_empty() {
+                    check.wrong(field, "needs a `parent` that names one collection");
+                }
             }
             Some(ListItems {
                 realm: check.realm_id("parent", realm)?,
@@ -306,6 +314,10 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
                 },
                 collection: (collection != ALL).then(|| collection.to_owned()),
                 prefix,
+                start_key,
+                end_key,
+                descending: message.descending,
+                include_realm_items: message.include_realm_items,
                 page_size,
                 hidden_position: after,
                 freshness,

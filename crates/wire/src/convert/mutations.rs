@@ -44,7 +44,7 @@ pub enum AccountChoice {
     /// A new account. Its id is derived from this request id, so every retry gets the same one.
     /// A transaction with parts has such an id, too, which only places its record.
     Derived(RequestId),
-    /// The one that has this unique key. The rules find it.
+    /// The one that has this unique key, or the realm. The rules find out.
     OfKey(Box<ItemPlace>),
 }
 

@@ -28,26 +28,34 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
      config.caller_shares, config.purposes, config.retention, config.username_issuer";
 
 const COLLECTIONS: &str = "config.collections";
-/// A path that adds nothing to [`COLLECTIONS`], but that earlier releases refuse.
-const UNIQUE_KEYS: &str = "config.collections.unique_keys";
+/// Whether a collection has a rule.
+type Has = fn(&v1::Collection) -> bool;
+/// Paths that add nothing to [`COLLECTIONS`], but that the releases without these rules refuse.
+const INSISTED: [(&str, Has); 2] = [
+    ("config.collections.unique_keys", v1::Collection::unique_keys),
+    ("config.collections.owner", |one| {
+        one.owner() == v1::CollectionOwner::Realm
+    }),
+];
 
-/// Makes releases before 0.4.0 refuse a request that asks for unique keys. They would ignore the
-/// field, and declare the collection without them.
-pub fn insist_on_unique_keys(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
-    if let Some(config) = realm.and_then(|realm| realm.config.as_ref())
-        && config.collections.values().any(v1::Collection::unique_keys)
-        && let Some(mask) = mask
-        && mask.paths.iter().any(|path| path == COLLECTIONS)
-        && mask.paths.iter().all(|path| path != UNIQUE_KEYS)
-    {
-        mask.paths.push(UNIQUE_KEYS.to_owned());
+/// Makes earlier releases refuse a request that asks for unique keys or the realm as an owner. They
+/// would ignore the field, and declare the collection without it.
+pub fn insist_on_new_rules(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
+    let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
+        return;
+    };
+    for (insisted, has) in INSISTED {
+        let names = |wanted| mask.paths.iter().any(|path| path == wanted);
+        if names(COLLECTIONS) && !names(insisted) && config.collections.values().any(has) {
+            mask.paths.push(insisted.to_owned());
+        }
     }
 }
 
-/// Why a collection cannot have the `unique_keys` that a request asks for.
-pub fn unique_keys_violation(collection: &str, why: &str) -> FieldViolation {
+/// Why a collection cannot have the rule in this field.
+pub fn collection_violation(collection: &str, field: &str, why: &str) -> FieldViolation {
     FieldViolation::new(
-        entry("realm.config.collections", collection) + ".unique_keys",
+        format!("{}.{field}", entry("realm.config.collections", collection)),
         why,
     )
 }
@@ -164,8 +172,8 @@ enum NewRule {
     QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
     PasskeyCounterMayReset(bool),
     UsernameIssuer(String),
-    /// With the names of those that keep their `unique_keys`, because the request does not say.
-    Collections(BTreeMap<String, Collection>, BTreeSet<String>),
+    /// With their messages, which show what the request leaves as it was.
+    Collections(BTreeMap<String, Collection>, BTreeMap<String, v1::Collection>),
     Share(Share),
     CallerShares(BTreeMap<String, Share>),
     Purposes(BTreeMap<String, Purpose>),
@@ -180,7 +188,7 @@ impl NewRules {
         let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS);
         let rules = paths
             .iter()
-            .filter(|(_, path)| !has_collections || path != UNIQUE_KEYS);
+            .filter(|(_, path)| !has_collections || INSISTED.iter().all(|(insisted, _)| path != insisted));
         NewRules(rules.filter_map(read).collect())
     }
 
@@ -209,9 +217,20 @@ impl NewRules {
                 NewRule::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
                 NewRule::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
                 NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
-                NewRule::Collections(mut all, unsaid) => {
-                    for (name, one) in all.iter_mut().filter(|(name, _)| unsaid.contains(*name)) {
-                        one.unique_keys = config.collections.get(name).is_some_and(|old| old.unique_keys);
+                NewRule::Collections(mut all, said) => {
+                    for ((name, one), said) in all.iter_mut().zip(said.values()) {
+                        let Some(old) = config.collections.get(name) else {
+                            continue;
+                        };
+                        one.unique_keys = said.unique_keys.unwrap_or(old.unique_keys);
+                        if said.owner() == v1::CollectionOwner::Unspecified && old.of_realm.is_some() {
+                            one.of_realm = old.of_realm;
+                            one.items_max = if said.items_max == 0 {
+                                old.items_max
+                            } else {
+                                one.items_max
+                            };
+                        }
                     }
                     config.collections = all;
                 }
@@ -328,17 +347,10 @@ fn change_of_lists(
 ) -> Option<NewRule> {
     let field = format!("realm.{path}");
     Some(match path {
-        COLLECTIONS => {
-            let unsaid = config
-                .collections
-                .iter()
-                .filter(|(_, one)| one.unique_keys.is_none());
-            let unsaid = unsaid.map(|(name, _)| name.clone()).collect();
-            NewRule::Collections(
-                collections::collections(check, &field, &config.collections),
-                unsaid,
-            )
-        }
+        COLLECTIONS => NewRule::Collections(
+            collections::collections(check, &field, &config.collections),
+            config.collections.clone(),
+        ),
         "config.share" => NewRule::Share(collections::share(config.share.unwrap_or_default())),
         "config.caller_shares" => {
             NewRule::CallerShares(collections::caller_shares(check, &field, &config.caller_shares))

@@ -6,7 +6,7 @@ use holdfast_accounts::limits::{ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use holdfast_accounts::{
     Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, Operation, StepPath, Transaction,
 };
-use holdfast_types::{AccountId, ItemPlace, ItemValue, RealmId, Rejection};
+use holdfast_types::{ItemPlace, ItemValue, RealmId, Rejection};
 use prost_types::{Duration, Timestamp};
 
 pub use self::transact::{batch_transact, transact};
@@ -16,18 +16,11 @@ use super::read_mask::read_mask;
 use super::time;
 use crate::v1;
 
-/// The item of a request. Without an account, it is found by its unique key.
-type Named = (RealmId, Option<AccountId>, ItemPlace);
-
-fn in_account((realm, key): (RealmId, ItemKey)) -> Named {
-    (realm, Some(key.account), key.place)
-}
-
 /// Reads a PutItem request.
 pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
     use v1::put_item_request::Value;
     let mut check = Check::new();
-    let named = check.item_name("name", &message.name).map(in_account);
+    let named = check.item_name("name", &message.name);
     let value = match message.value {
         Some(Value::Data(data)) => ItemValue::Data(data),
         Some(Value::Json(text)) => ItemValue::Json(text),
@@ -66,12 +59,24 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
 pub fn update_item(message: v1::UpdateItemRequest) -> Result<Mutation, Rejection> {
     use v1::update_item_request::Value;
     let mut check = Check::new();
-    let named = check.keyed_name("name", &message.name);
+    let named = check.item_name("name", &message.name);
     let value = message.value.map(|value| match value {
         Value::Data(data) => ItemValue::Data(data),
         Value::Json(text) => ItemValue::Json(text),
     });
     let expiry = expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
+    // An earlier release would ignore the field, and carry out the rest.
+    if message.remove_expiry && (value.is_some() || expiry != Expiry::Default) {
+        check.wrong(
+            "remove_expiry",
+            "cannot be set together with a value or an expiry",
+        );
+    }
+    let expiry = if message.remove_expiry {
+        Expiry::Never
+    } else {
+        expiry
+    };
     let action = update(&mut check, StepPath::Alone, value, expiry);
     let condition = etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
     alone(
@@ -87,13 +92,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<Mutation, Rejection
 /// Reads a DeleteItem request.
 pub fn delete_item(message: v1::DeleteItemRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.keyed_name("name", &message.name);
-    if message.allow_missing && matches!(named, Some((_, None, _))) {
-        check.wrong(
-            "allow_missing",
-            "needs the account in `name`; with `-`, accept ITEM_NOT_FOUND instead",
-        );
-    }
+    let named = check.item_name("name", &message.name);
     let condition = match etag(message.etag) {
         Some(etag) => ItemCondition::Etag(etag),
         None if message.allow_missing => ItemCondition::Any,
@@ -112,7 +111,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<Mutation, Rejection
 /// Reads a TakeItem request.
 pub fn take_item(message: v1::TakeItemRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.keyed_name("name", &message.name);
+    let named = check.item_name("name", &message.name);
     alone(
         check,
         named,
@@ -126,14 +125,20 @@ pub fn take_item(message: v1::TakeItemRequest) -> Result<Mutation, Rejection> {
 /// Reads an IncrementItem request.
 pub fn increment_item(message: v1::IncrementItemRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.item_name("name", &message.name).map(in_account);
-    if message.delta == 0 {
-        check.wrong("delta", "is required, and must not be 0");
+    let named = check.item_name("name", &message.name);
+    match (message.delta, message.increment) {
+        (0, None) => check.wrong("delta", "is required, and must not be 0"),
+        (0, _) | (_, None) => {}
+        _ => check.wrong("delta", "cannot be set together with `increment`"),
     }
-    let action = ItemAction::Add {
-        delta: message.delta,
-        bounds: None,
-        expiry: expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
+    let expiry = expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
+    let action = match message.increment {
+        Some(bounded) => transact::increment(&mut check, StepPath::Alone, bounded, expiry),
+        None => ItemAction::Add {
+            delta: message.delta,
+            bounds: None,
+            expiry,
+        },
     };
     alone(
         check,
@@ -148,7 +153,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<Mutation, Rej
 /// Reads a DeleteCollection request.
 pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
-    let named = check.collection_name("name", &message.name).map(in_account);
+    let named = check.collection_name("name", &message.name);
     alone(
         check,
         named,
@@ -192,7 +197,7 @@ pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transacti
 
 fn alone(
     mut check: Check,
-    named: Option<Named>,
+    named: Option<(RealmId, ItemKey)>,
     condition: ItemCondition,
     action: ItemAction,
     request_id: &str,
@@ -200,12 +205,12 @@ fn alone(
 ) -> Result<Mutation, Rejection> {
     let request_id = check.request_id("request_id", request_id);
     let actor = check.actor(context);
-    let mutation = named.and_then(|(realm, account, place)| {
-        let by_key = account.is_none();
-        let account = account.map_or_else(
-            || AccountChoice::OfKey(Box::new(place.clone())),
-            AccountChoice::Named,
-        );
+    let mutation = named.and_then(|(realm, ItemKey { account, place })| {
+        let by_key = account.is_realm();
+        let account = match by_key {
+            true => AccountChoice::OfKey(Box::new(place.clone())),
+            false => AccountChoice::Named(account),
+        };
         let step = ItemStep {
             path: StepPath::Alone,
             place,

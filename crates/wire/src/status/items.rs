@@ -38,6 +38,7 @@ impl Problem {
                 Reason::CounterOutOfBounds,
                 "the counter would be above this maximum",
             ),
+            ItemObstacle::OtherValue => Problem::new(Reason::ItemValueMismatch, "the item has another value"),
             ItemObstacle::NoCounter => Problem::new(
                 Reason::ItemNotACounter,
                 "the item is no whole number in JSON, or the sum does not fit into 64 bits",
@@ -57,6 +58,8 @@ pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation)
         Some(StepPath::Write(at)) => ("writes", at),
         Some(StepPath::Session) => return about("session.key", problem),
         _ if obstacle == ItemObstacle::KeyUnavailable => return about("name", problem),
+        _ if obstacle == ItemObstacle::BelowMinimum => return about("increment.minimum", problem),
+        _ if obstacle == ItemObstacle::AboveMaximum => return about("increment.maximum", problem),
         _ => return problem,
     };
     let field = match obstacle {
@@ -75,11 +78,16 @@ pub(super) fn in_part(part: u32, refusal: &Refusal, operation: &Operation) -> Pr
         _ => None,
     };
     let own = own.map(|own| own.transaction.clone()).unwrap_or_default();
+    let account = if own.create.is_some() {
+        "new_account"
+    } else {
+        "name"
+    };
     let problem = Problem::refused(refusal, &Operation::Transact(own));
     let mut problem = match (refusal, problem.violations.first().map(|one| one.field.clone())) {
         (Refusal::Item { .. }, _) => problem,
         (Refusal::EtagAhead { .. }, _) => about("account_etag", problem),
-        (_, limited) => about(limited.as_deref().unwrap_or("name"), problem),
+        (_, limited) => about(limited.as_deref().unwrap_or(account), problem),
     };
     let fields = problem.violations.iter_mut().map(|one| &mut one.field);
     for text in fields

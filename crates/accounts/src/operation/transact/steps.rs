@@ -1,5 +1,6 @@
 //! The condition and the action of one step of a transaction.
 
+use std::mem::discriminant;
 use std::ops::RangeInclusive;
 
 use holdfast_markers::{planted, reached};
@@ -19,12 +20,22 @@ pub(super) struct Progress {
 pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
     match (condition, item) {
         (ItemCondition::Absent, Some(_)) => Err(ItemObstacle::Exists),
-        (ItemCondition::Present | ItemCondition::Etag(_), None) => Err(ItemObstacle::Absent),
+        (ItemCondition::Present | ItemCondition::Etag(_) | ItemCondition::Value(_), None) => {
+            Err(ItemObstacle::Absent)
+        }
         (ItemCondition::Etag(etag), Some(item)) if *etag != item.revision.to_string() => {
             Err(ItemObstacle::Revision(item.revision))
         }
+        (ItemCondition::Value(value), Some(item)) if !is_same(value, &item.value) => {
+            Err(ItemObstacle::OtherValue)
+        }
         _ => Ok(()),
     }
+}
+
+/// A value may be a secret code, and hashes compare in constant time.
+fn is_same(one: &ItemValue, other: &ItemValue) -> bool {
+    discriminant(one) == discriminant(other) && blake3::hash(one.as_bytes()) == blake3::hash(other.as_bytes())
 }
 
 /// Carries out the step at this position.
@@ -48,10 +59,7 @@ pub(super) fn act<V: View>(
             expiry,
             restored,
         } => {
-            let end = match expiry {
-                Expiry::Default if restored.is_some() => End::default(),
-                _ => End::of(draft, &key.place, *expiry),
-            };
+            let end = End::of(draft, &key.place, expiry.of_put(*restored));
             done.expire_time = end.time;
             put(draft, key, value.clone(), end, *restored)?;
         }
@@ -92,7 +100,8 @@ pub(super) fn act<V: View>(
         ItemAction::Take => {
             let item = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             (done.expire_time, done.number) = (item.expire_time, item.revision.cast_signed());
-            take(draft, key, item)?;
+            progress.rewritten_bytes += item.value.as_bytes().len() as u64;
+            take(draft, key, item, step.path)?;
         }
         ItemAction::Clear => {
             crate::items::revoke_set_aside(draft, &key.account, &key.place.collection)?;
@@ -147,7 +156,7 @@ fn touch<V: View>(
 }
 
 /// The end of an item's lifetime.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct End {
     time: Option<Millis>,
     counted_from: Option<Stamp>,
@@ -164,7 +173,8 @@ impl End {
                 };
             }
             Expiry::After(ms) => Some(ms),
-            Expiry::Default => rules.and_then(|rules| rules.default_ttl_ms),
+            Expiry::Default => rules.and_then(|rules| rules.default_ttl_ms.or(rules.ttl_max_ms())),
+            Expiry::Never => None,
         };
         End {
             time: ttl_ms.map(|ms| draft.ctx.now.plus(ms)),
@@ -206,7 +216,12 @@ fn put<V: View>(
 
 /// Deletes an item, and keeps its value for as long as the request may be sent again. The request's
 /// record cannot have it, because a purge would not find it there.
-fn take<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey, item: Item) -> Result<(), Stop<V::Error>> {
+fn take<V: View>(
+    draft: &mut Draft<'_, V>,
+    key: &ItemKey,
+    item: Item,
+    path: StepPath,
+) -> Result<(), Stop<V::Error>> {
     reached!("items.taken");
     if !planted!("take-succeeds-twice") {
         draft.set_item(key, None)?;
@@ -220,9 +235,9 @@ fn take<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey, item: Item) -> Result<
         origin: None,
         ..item.clone()
     };
-    let place = ItemPlace::of_taken(draft.inventory(&key.account).revision);
+    let place = ItemPlace::of_taken(draft.inventory(&key.account).revision, path.write());
     draft.add_internal_item(&key.account, &place, copy);
-    draft.taken = Some(item);
+    draft.taken.push((key.clone(), item));
     Ok(())
 }
 

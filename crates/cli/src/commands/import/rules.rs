@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
 use holdfast_wire::convert::reads::AT_LEAST_FIELD;
-use holdfast_wire::convert::realms::insist_on_unique_keys;
+use holdfast_wire::convert::realms::insist_on_new_rules;
 use serde_json::Value;
 
 use crate::commands::export::position_file;
@@ -117,7 +117,7 @@ async fn apply(
         etag,
         ..v1::UpdateRealmRequest::default()
     };
-    insist_on_unique_keys(request.realm.as_ref(), request.update_mask.as_mut());
+    insist_on_new_rules(request.realm.as_ref(), request.update_mask.as_mut());
     client.update_realm(request, &global.call()).await?;
     Ok(())
 }

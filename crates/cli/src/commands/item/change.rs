@@ -97,8 +97,6 @@ impl Put {
 }
 
 /// Change the value or the expiry of an item, and keep the other. The item must exist.
-///
-/// In a collection with unique keys, the account may be `-`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("value")))]
 #[command(group(ArgGroup::new("new").required(true).multiple(true).args(NEW)))]
@@ -109,6 +107,9 @@ pub(crate) struct Update {
     source: Source,
     #[command(flatten)]
     expiry: Expiry,
+    /// The item no longer expires.
+    #[arg(long, conflicts_with_all = ["value", "ttl", "expire_time"])]
+    remove_expiry: bool,
     /// Change only if the item has this etag.
     #[arg(long, value_name = "ETAG", value_parser = not_empty)]
     etag: Option<String>,
@@ -117,11 +118,19 @@ pub(crate) struct Update {
 }
 
 /// An update needs one of these options.
-const NEW: [&str; 5] = ["json", "json_from", "data_from", "ttl", "expire_time"];
+const NEW: [&str; 6] = [
+    "remove_expiry",
+    "json",
+    "json_from",
+    "data_from",
+    "ttl",
+    "expire_time",
+];
 
 impl Update {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::UpdateItemRequest {
+            remove_expiry: self.remove_expiry,
             name: self.item.name(global),
             value: self.source.read()?.map(|value| match value {
                 Value::Data(data) => v1::update_item_request::Value::Data(data),
@@ -185,10 +194,11 @@ fn json_text(path: &Path) -> Result<String, Failure> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Delete an item, or all items of an account in a collection.
+/// Delete an item, or all items of an account or the realm in a collection.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id of the account. `-`: the one that has the key, in a collection with unique keys.
+    /// Id of the account. `-`: none in a collection of the realm, or else the one that has the
+    /// unique key.
     account: String,
     /// The collection.
     collection: String,
@@ -240,8 +250,6 @@ impl Delete {
 }
 
 /// Show an item and delete it. Only one request gets it.
-///
-/// In a collection with unique keys, the account may be `-`.
 #[derive(Debug, Args)]
 pub(crate) struct Take {
     #[command(flatten)]
@@ -278,6 +286,12 @@ pub(crate) struct Add {
     /// What to add. May be negative.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     delta: i64,
+    /// Fail and change nothing if the sum would be less.
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    minimum: Option<i64>,
+    /// Fail and change nothing if the sum would be greater.
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    maximum: Option<i64>,
     #[command(flatten)]
     expiry: Expiry,
     #[command(flatten)]
@@ -286,9 +300,21 @@ pub(crate) struct Add {
 
 impl Add {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let Add {
+            delta,
+            minimum,
+            maximum,
+            ..
+        } = *self;
+        let increment = minimum.or(maximum).map(|_| v1::ItemIncrement {
+            delta,
+            minimum,
+            maximum,
+        });
         let request = v1::IncrementItemRequest {
             name: self.item.name(global),
-            delta: self.delta,
+            delta: increment.map_or(delta, |_| 0),
+            increment,
             ttl: self.expiry.ttl.map(time::duration),
             expire_time: self.expiry.expire_time,
             request_id: self.change.request_id(),

@@ -19,7 +19,7 @@ use crate::terminal::args::{Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Read, write, export and import the items that services keep under accounts.
+/// Read, write, export and import the items that services keep under accounts or the realm.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Item {
     Get(read::Get),
@@ -55,7 +55,8 @@ pub(crate) async fn run(command: &Item, global: &Global) -> Result<(), Failure> 
 /// The arguments that name an item.
 #[derive(Debug, Args)]
 struct Named {
-    /// Id of the account.
+    /// Id of the account. `-`: none in a collection of the realm, or else the one that has the
+    /// unique key.
     account: String,
     /// The collection.
     collection: String,
@@ -113,7 +114,7 @@ fn show(
     let item = ItemJson::from(item.unwrap_or_default());
     let mut document = json!({ "item": item, "consistency_token": token_text(token) });
     let mut fields = Vec::new();
-    if let Some(state) = state {
+    if let Some(state) = state.filter(|state| *state != v1::AccountState::Unspecified) {
         let state = state.as_str_name().trim_start_matches("ACCOUNT_STATE_");
         document["account_id"] = item.account_id.clone().into();
         document["account_state"] = state.into();

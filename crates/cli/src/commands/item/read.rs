@@ -76,7 +76,7 @@ impl Lookup {
 /// List the items of an account, sorted by collection and key.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id of the account, or `-` for all accounts.
+    /// Id of the account, or `-` for all accounts or a collection of the realm.
     account: String,
     /// Only this collection. `_held` has the items that a legal hold keeps.
     #[arg(default_value = "-")]
@@ -84,6 +84,18 @@ pub(crate) struct List {
     /// Only items whose keys begin with this text. Needs a collection.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
+    /// Only items with this key or a greater one. Needs a collection.
+    #[arg(long, value_name = "KEY")]
+    start_key: Option<String>,
+    /// Only items with a key less than this one. Needs a collection.
+    #[arg(long, value_name = "KEY")]
+    end_key: Option<String>,
+    /// Begin with the greatest key. Needs one collection of one account, or of the realm.
+    #[arg(long)]
+    descending: bool,
+    /// With `-` and no collection: also list the realm's own items.
+    #[arg(long)]
+    include_realm_items: bool,
     /// Maximum number of items to show. 0 shows all.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
@@ -96,6 +108,10 @@ impl List {
         let request = v1::ListItemsRequest {
             parent: collection_name(global, &self.account, &self.collection),
             prefix: self.prefix.clone().unwrap_or_default(),
+            start_key: self.start_key.clone().unwrap_or_default(),
+            end_key: self.end_key.clone().unwrap_or_default(),
+            descending: self.descending,
+            include_realm_items: self.include_realm_items,
             consistency: self.freshness.consistency()?,
             ..v1::ListItemsRequest::default()
         };

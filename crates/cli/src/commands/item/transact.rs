@@ -4,11 +4,12 @@ use std::io::Read;
 
 use clap::{ArgGroup, Args};
 use holdfast_client::v1;
+use holdfast_formats::json::ItemJson;
 use holdfast_wire::json::Method;
 use prost::Message;
 use serde_json::json;
 
-use super::open;
+use super::{open, printable, value_text};
 use crate::terminal::args::{Change, Global, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
@@ -48,6 +49,7 @@ impl Transact {
         for name in names.chain([&mut request.name]).filter(|name| !name.is_empty()) {
             *name = global.account_name(name);
         }
+        let creates = request.parts.iter().any(|part| part.new_account.is_some());
         let mut response = Box::pin(global.client()?.transact(request, &global.call())).await?;
         if response.parts.is_empty() {
             let (item_etag, revision) = (response.item_etag, response.revision);
@@ -57,16 +59,30 @@ impl Transact {
         }
         let parts = response.parts.iter();
         let parts = parts.map(|part| json!({ "item_etag": part.item_etag, "revision": part.revision }));
-        let document = json!({
+        let mut document = json!({
             "parts": parts.collect::<Vec<_>>(),
             "counters": response.counters,
             "consistency_token": token_text(&response.consistency_token),
         });
-        let counters: Vec<String> = response.counters.iter().map(i64::to_string).collect();
-        let shown = output::result(global.output, &document, || match counters.is_empty() {
-            true => "done".to_owned(),
-            false => format!("done; counters: {}", counters.join(", ")),
-        });
+        let mut lines = vec!["done".to_owned()];
+        if !response.counters.is_empty() {
+            let counters: Vec<String> = response.counters.iter().map(i64::to_string).collect();
+            lines[0] += &format!("; counters: {}", counters.join(", "));
+        }
+        if let Some(account) = response.account.filter(|_| creates) {
+            lines.push(format!("created {}", account.account_id));
+            document["account_id"] = account.account_id.into();
+        }
+        if !response.taken.is_empty() {
+            let taken: Vec<ItemJson> = response.taken.into_iter().map(Into::into).collect();
+            lines.extend(
+                taken
+                    .iter()
+                    .map(|item| format!("took {}: {}", printable(&item.key), value_text(item))),
+            );
+            document["taken"] = json!(taken);
+        }
+        let shown = output::result(global.output, &document, || lines.join("\n"));
         shown.map_err(|failure| failure.after("the transaction took effect"))
     }
 

@@ -28,7 +28,7 @@ const IN_FLIGHT: usize = 64;
 /// The longest line: the largest value, with every byte escaped.
 const LINE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// Export the items of all accounts as JSON Lines.
+/// Export the items of all accounts and of the realm as JSON Lines.
 ///
 /// Each item is exported as it is when its page is read. For a copy of one moment, use `holdfast
 /// backup`.
@@ -67,6 +67,7 @@ impl Export {
         let failed = |error: std::io::Error| Failure::io(self.file.display(), &error);
         let request = v1::ListItemsRequest {
             parent: collection_name(global, "-", &self.collection),
+            include_realm_items: true,
             ..v1::ListItemsRequest::default()
         };
         let (mut out, mut count) = (BufWriter::new(out), 0);

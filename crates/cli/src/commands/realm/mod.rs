@@ -10,7 +10,7 @@ mod update;
 
 use clap::Subcommand;
 use holdfast_client::v1;
-use holdfast_wire::convert::realms::insist_on_unique_keys;
+use holdfast_wire::convert::realms::insist_on_new_rules;
 
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
@@ -75,7 +75,7 @@ pub(crate) async fn change_rules(
             context: why.context(),
             validate_only: false,
         };
-        insist_on_unique_keys(request.realm.as_ref(), request.update_mask.as_mut());
+        insist_on_new_rules(request.realm.as_ref(), request.update_mask.as_mut());
         match global.client()?.update_realm(request, &global.call()).await {
             Err(error) if error.reason == "ETAG_MISMATCH" && attempt < ATTEMPTS => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),

@@ -6,30 +6,51 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_tidying};
 use holdfast_keys::Keyring;
-use holdfast_types::{AccountId, Item, Millis, Moving, Realm, RealmNumber, RowKind};
+use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, Moving, Realm, RowKind};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
-use crate::engine::{EngineError, View};
-use crate::schema::cursor::Cursor;
+use crate::engine::{Direction, EngineError, View};
 use crate::schema::slotted::{self, Met};
 use crate::schema::{RowView, clock, credential, row};
 
 /// Maximum number of items in one step. It is small, because other writes wait for the step. It is
 /// smaller in a simulation, so that accounts with few items need several steps.
-const STEP_ITEMS_MAX: usize = if cfg!(madsim) { 2 } else { 128 };
-const STEP_BYTES_MAX: u64 = 256 * 1024;
+pub(crate) const STEP_ITEMS_MAX: usize = if cfg!(madsim) { 2 } else { 128 };
+pub(crate) const STEP_BYTES_MAX: u64 = 256 * 1024;
 /// A step also ends once its scan has read this much.
 const SCAN_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Which rows a scan reads.
 #[derive(Debug, Clone, Copy)]
 pub enum Scope<'a> {
-    /// Those of all accounts.
+    /// Those of all accounts, and the realm's own.
     Realm,
+    /// Those of all accounts.
+    Accounts,
     /// The items of one account.
     Account(&'a AccountId),
-    /// The items of one collection whose keys begin with this one.
-    Prefix(&'a ItemKey),
+    /// Some items of one account in one collection.
+    Keys(&'a AccountId, &'a str, KeyRange<'a>),
+}
+
+/// Some keys of a collection, and their order. An empty text sets no limit.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct KeyRange<'a> {
+    /// All begin with this.
+    pub prefix: &'a str,
+    /// None is less than this.
+    pub start: &'a str,
+    /// All are less than this.
+    pub end: &'a str,
+    /// Whether the greatest comes first.
+    pub descending: bool,
+}
+
+impl KeyRange<'_> {
+    /// Whether it has this key.
+    pub fn has(&self, key: &str) -> bool {
+        key.starts_with(self.prefix) && key >= self.start && (self.end.is_empty() || key < self.end)
+    }
 }
 
 /// A row that a scan has read.
@@ -40,7 +61,7 @@ pub struct Scanned {
     pub item: Option<(ItemKey, Item)>,
 }
 
-/// The rows in key order, after the [position](Scanned::position) `after`. That may come from a
+/// The rows of a scope, after the [position](Scanned::position) `after`. That may come from a
 /// caller, and never leads out of the scope. The items may have expired or have been deleted.
 pub fn scan<'v>(
     view: &'v dyn View,
@@ -50,20 +71,58 @@ pub fn scan<'v>(
     after: Option<Bytes>,
 ) -> Box<dyn Iterator<Item = Result<Scanned, EngineError>> + Send + 'v> {
     let read = move |met| read(view, keys, met);
-    let prefix = match scope {
+    let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
-        Scope::Account(id) => credential::key_beside(realm, id, SUFFIX),
-        Scope::Prefix(first) => key(realm, first),
+        Scope::Accounts => return Box::new(of_accounts(view, realm, after).map(read)),
+        Scope::Account(id) => {
+            let prefix = credential::key_beside(realm, id, SUFFIX);
+            (prefix.clone(), end_of(&prefix), false)
+        }
+        Scope::Keys(id, collection, range) => {
+            let [prefix, start, end] = [range.prefix, range.start, range.end]
+                .map(|text| key(realm, &ItemKey::new(id, &ItemPlace::new(collection, text))));
+            let end = if range.end.is_empty() {
+                end_of(&prefix)
+            } else {
+                end.min(end_of(&prefix))
+            };
+            (prefix.max(start), end, range.descending)
+        }
     };
-    // UTF-8 has no such byte.
-    let end = Bytes::from([&prefix[..], &[0xff]].concat());
-    let from = match after {
-        Some(after) if after >= end => return Box::new(std::iter::empty()),
-        Some(after) if after >= prefix => Bound::Excluded(after),
-        _ => Bound::Included(prefix),
+    match after {
+        Some(after) if descending => end = end.min(after),
+        Some(after) => from = from.max([&after[..], &[0]].concat().into()),
+        None => {}
+    }
+    if from >= end {
+        return Box::new(std::iter::empty());
+    }
+    let direction = if descending {
+        Direction::Backward
+    } else {
+        Direction::Forward
     };
-    let rows = Cursor::new(view, FAMILY, from, Bound::Excluded(end));
+    let rows = view.scan(FAMILY, Bound::Included(&from), Bound::Excluded(&end), direction);
     Box::new(rows.map(move |row| read(row.map(Met::Own))))
+}
+
+/// A key after all that continue this one with a text. UTF-8 has no such byte.
+fn end_of(prefix: &[u8]) -> Bytes {
+    [prefix, &[0xff]].concat().into()
+}
+
+/// The rows of all accounts. It jumps over those of the realm, which may be many more.
+fn of_accounts<'v>(
+    view: &'v dyn View,
+    realm: &Realm,
+    after: Option<Bytes>,
+) -> impl Iterator<Item = Result<Met, EngineError>> + Send + use<'v> {
+    let own = credential::key_beside(realm, &AccountId::realm(), b"/");
+    let later = slotted::scan(view, FAMILY, realm.number, after.clone().max(Some(end_of(&own))));
+    let earlier = slotted::scan(view, FAMILY, realm.number, after);
+    earlier
+        .take_while(move |met| !matches!(met, Ok(Met::Own((key, _)) | Met::Foreign(key)) if *key >= own))
+        .chain(later)
 }
 
 fn read(view: &dyn View, keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
@@ -79,24 +138,36 @@ fn read(view: &dyn View, keys: &Keyring, met: Result<Met, EngineError>) -> Resul
     })
 }
 
-/// Reads some inventories of a realm. Returns the collections in which they count items without a
-/// claim, and the position after which the next step begins, unless this was the last.
-pub fn unclaimed_step(
+/// The collections in which accounts have items.
+#[derive(Debug, Clone, Default)]
+pub struct Census {
+    /// All of them.
+    pub used: BTreeSet<String>,
+    /// Those with items that have no claim.
+    pub unclaimed: BTreeSet<String>,
+}
+
+/// Adds the inventories of some accounts to a census. Returns the position after which the next
+/// step begins, unless this was the last.
+pub fn census_step(
     view: &dyn View,
-    realm: RealmNumber,
+    realm: &Realm,
     after: Option<Bytes>,
-) -> Result<(BTreeSet<String>, Option<Bytes>), EngineError> {
+    census: &mut Census,
+) -> Result<Option<Bytes>, EngineError> {
     const ROWS_MAX: usize = 2_048;
-    let (mut found, mut read_bytes) = (BTreeSet::new(), 0);
-    for (count, met) in (1..).zip(slotted::scan(view, FAMILY, realm, after)) {
+    let mut read_bytes = 0;
+    for (count, met) in (1..).zip(of_accounts(view, realm, after)) {
         let position = match met? {
             Met::Own((position, value)) => {
                 if RowKind::Inventory.has_key(&position) {
-                    let mut all = row::open(RowKind::Inventory, &position, &value, decode_inventory)?
-                        .value
-                        .collections;
-                    all.retain(|_, tally| tally.items > tally.claimed);
-                    found.extend(all.into_keys());
+                    let inventory = row::open(RowKind::Inventory, &position, &value, decode_inventory)?.value;
+                    for (name, tally) in inventory.collections {
+                        census
+                            .unclaimed
+                            .extend((tally.items > tally.claimed).then(|| name.clone()));
+                        census.used.extend((tally.items > 0).then_some(name));
+                    }
                 }
                 read_bytes += value.len() as u64;
                 position
@@ -104,10 +175,38 @@ pub fn unclaimed_step(
             Met::Foreign(position) => position,
         };
         if count >= ROWS_MAX || read_bytes >= SCAN_BYTES_MAX {
-            return Ok((found, Some(position)));
+            return Ok(Some(position));
         }
     }
-    Ok((found, None))
+    Ok(None)
+}
+
+/// The inventory of an account or the realm, as it is stored.
+pub fn inventory(
+    view: &dyn View,
+    realm: &Realm,
+    owner: &AccountId,
+) -> Result<Option<Inventory>, EngineError> {
+    let key = inventory_key(realm, owner);
+    Ok(row::get(view, RowKind::Inventory, &key, decode_inventory)?.map(|row| row.value))
+}
+
+/// What a pass reads, in the order of the rows. That of the realm only clears deleted collections.
+fn scopes_of_pass<'a>(owner: &'a AccountId, inventory: &'a Inventory) -> Vec<Scope<'a>> {
+    if !owner.is_realm() {
+        return vec![Scope::Account(owner)];
+    }
+    let mut deleted = Vec::from_iter(
+        inventory
+            .collections
+            .iter()
+            .filter(|(_, tally)| tally.deleted > 0),
+    );
+    deleted.sort_by_key(|(name, _)| format!("{name}/"));
+    deleted
+        .into_iter()
+        .map(|(name, _)| Scope::Keys(owner, name, KeyRange::default()))
+        .collect()
 }
 
 /// The next step of the pass over an account's items. `None`: it has no inventory.
@@ -118,13 +217,7 @@ pub fn tidy_step(
     account: &AccountId,
     log_clock: Millis,
 ) -> Result<Option<Tidy>, EngineError> {
-    let inventory = row::get(
-        view,
-        RowKind::Inventory,
-        &inventory_key(realm, account),
-        decode_inventory,
-    )?;
-    let Some(inventory) = inventory.map(|row| row.value) else {
+    let Some(inventory) = inventory(view, realm, account)? else {
         return Ok(None);
     };
     let mut step = Tidy {
@@ -139,7 +232,8 @@ pub fn tidy_step(
         .as_ref()
         .map(|place| key(realm, &ItemKey::new(account, place)));
     let (mut read_bytes, mut chosen_bytes) = (0, 0);
-    for row in scan(view, keys, realm, Scope::Account(account), after) {
+    let scopes = scopes_of_pass(account, &inventory).into_iter();
+    for row in scopes.flat_map(|scope| scan(view, keys, realm, scope, after.clone())) {
         let Some((ItemKey { place, .. }, item)) = row?.item else {
             continue;
         };

@@ -8,9 +8,10 @@ use holdfast_accounts::{
     ChangeIdentifiers, Expiry, ItemAction, ItemCondition, ItemStep, Operation, Part, StepPath, Transaction,
     Update,
 };
-use holdfast_types::{FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
+use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
 use super::{check_value, expiry, update};
+use crate::convert::accounts::new_account;
 use crate::convert::batch::check_count;
 use crate::convert::check::{Check, etag};
 use crate::convert::mutations::{self, AccountChoice, Mutation};
@@ -22,13 +23,17 @@ use crate::v1;
 pub fn transact(mut message: v1::TransactRequest) -> Result<Mutation, Rejection> {
     let mut check = Check::new();
     let (realm, account, transaction, field) = if message.parts.is_empty() && message.parent.is_empty() {
-        let (realm, account) = check.account_name("name", &message.name).unzip();
+        let (realm, account) = check.owner_name("name", &message.name).unzip();
         let transaction = of_one_account(&mut check, realm.as_ref(), &mut message);
+        if let Some((owner, transaction)) = account.as_ref().zip(transaction.as_ref()) {
+            check_owner(&mut check, owner, transaction);
+        }
         (realm, account, transaction, "writes")
     } else {
         let realm = check.realm_name("parent", &message.parent);
+        let account = id_of_new_account(&mut check, &message.parts);
         let transaction = with_parts(&mut check, realm.as_ref(), &mut message);
-        (realm, None, transaction, "parts")
+        (realm, account, transaction, "parts")
     };
     if let Some(transaction) = &transaction {
         check_whole(&mut check, field, transaction);
@@ -96,6 +101,7 @@ fn of_one_account(
         update_mask: take(&mut message.update_mask),
         set_attributes: take(&mut message.set_attributes),
         remove_attributes: take(&mut message.remove_attributes),
+        new_account: None,
     };
     let transaction = part(check, only);
     let changes = take(&mut message.identifier_changes);
@@ -141,8 +147,11 @@ fn with_parts(
         "conditions together",
     )?;
     at_most(check, "parts", writes, TRANSACTION_STEPS_MAX, "writes together")?;
-    let read = |check: &mut Check, message: v1::TransactionPart| {
-        let (its_realm, account) = check.account_name("name", &message.name)?;
+    let read = |check: &mut Check, mut message: v1::TransactionPart| {
+        if let Some(new) = message.new_account.take() {
+            return Some(creating(check, new, message));
+        }
+        let (its_realm, account) = check.owner_name("name", &message.name)?;
         if realm.is_some_and(|realm| *realm != its_realm) {
             check.wrong(
                 "name",
@@ -150,7 +159,11 @@ fn with_parts(
             );
         }
         let transaction = part(check, message);
-        Some(Part { account, transaction })
+        check_owner(check, &account, &transaction);
+        Some(Part {
+            account: Some(account),
+            transaction,
+        })
     };
     let parts = (0..)
         .zip(parts)
@@ -159,6 +172,51 @@ fn with_parts(
         parts: parts.collect::<Option<_>>()?,
         ..Transaction::default()
     })
+}
+
+/// The id that the request has chosen for the account that it creates.
+fn id_of_new_account(check: &mut Check, parts: &[v1::TransactionPart]) -> Option<AccountId> {
+    let mut all = parts
+        .iter()
+        .enumerate()
+        .filter_map(|(at, part)| Some((at, part.new_account.as_ref()?)));
+    let (at, new) = all.next()?;
+    if let Some((second, _)) = all.next() {
+        check.wrong(
+            format!("parts[{second}].new_account"),
+            "a transaction can create only one account",
+        );
+    }
+    check.optional_account_id(&format!("parts[{at}].new_account.account_id"), &new.account_id)?
+}
+
+/// Reads a part that creates its account. It has no `name`, so earlier releases refuse it.
+fn creating(check: &mut Check, new: v1::NewAccount, mut rest: v1::TransactionPart) -> Part {
+    let writes = take(&mut rest.writes);
+    if rest != v1::TransactionPart::default() {
+        check.wrong("new_account", "can be set together only with `writes`");
+    }
+    let account = new_account(check, "new_account.account", new.account.unwrap_or_default());
+    let transaction = Transaction {
+        create: Some(Box::new(account)),
+        steps: steps(check, Vec::new(), writes),
+        ..Transaction::default()
+    };
+    Part {
+        account: None,
+        transaction,
+    }
+}
+
+fn check_owner(check: &mut Check, owner: &AccountId, transaction: &Transaction) {
+    if owner.is_realm()
+        && (transaction.changes_account() || transaction.needs_active || transaction.etag.is_some())
+    {
+        check.wrong(
+            "name",
+            "has `-`, which stands for the realm's items; only an account has fields, a state and an etag",
+        );
+    }
 }
 
 fn at_most(check: &mut Check, field: &str, count: usize, max: usize, what: &str) -> Option<()> {
@@ -202,6 +260,7 @@ fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     );
     Transaction {
         etag: etag(message.account_etag),
+        needs_active: message.conditions.iter().any(is_about_account),
         update: (update != Update::default()).then(|| Box::new(update)),
         steps: steps(check, message.conditions, message.writes),
         ..Transaction::default()
@@ -212,6 +271,7 @@ fn part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
 fn steps(check: &mut Check, conditions: Vec<v1::ItemCondition>, writes: Vec<v1::ItemWrite>) -> Vec<ItemStep> {
     let mut steps: Vec<ItemStep> = (0..)
         .zip(conditions)
+        .filter(|(_, one)| !is_about_account(one))
         .map(|(at, one)| condition(check, at, one))
         .collect();
     let first_write = steps.len();
@@ -226,6 +286,12 @@ fn steps(check: &mut Check, conditions: Vec<v1::ItemCondition>, writes: Vec<v1::
     steps
 }
 
+fn is_about_account(condition: &v1::ItemCondition) -> bool {
+    condition.expected == Some(v1::item_condition::Expected::AccountActive(true))
+        && condition.collection.is_empty()
+        && condition.key.is_empty()
+}
+
 fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemStep {
     use v1::item_condition::Expected;
     let path = StepPath::Condition(at);
@@ -233,8 +299,17 @@ fn condition(check: &mut Check, at: usize, message: v1::ItemCondition) -> ItemSt
         Some(Expected::Exists(true)) => ItemCondition::Present,
         Some(Expected::Exists(false)) => ItemCondition::Absent,
         Some(Expected::Etag(etag)) if !etag.is_empty() => ItemCondition::Etag(etag),
+        Some(Expected::Data(data)) => ItemCondition::Value(ItemValue::Data(data)),
+        Some(Expected::Json(text)) => ItemCondition::Value(ItemValue::Json(text)),
+        Some(Expected::AccountActive(_)) => {
+            check.wrong(path.field("account_active"), "must be true, and stand alone");
+            ItemCondition::Any
+        }
         _ => {
-            check.wrong(path.field("exists"), "is required, or `etag`");
+            check.wrong(
+                path.field("exists"),
+                "is required, or `etag`, `data`, `json` or `account_active`",
+            );
             ItemCondition::Any
         }
     };
@@ -273,10 +348,16 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
             }
             ItemAction::Delete
         }
-        Some(Change::Delete(false)) | None => {
+        Some(Change::Take(true)) => {
+            if expiry != Expiry::Default {
+                check.wrong(path.field("take"), "cannot be set together with an expiry");
+            }
+            ItemAction::Take
+        }
+        Some(Change::Delete(false) | Change::Take(false)) | None => {
             check.wrong(
                 path.field("data"),
-                "is required, or `json`, `increment` or `update`, or `delete` must be true",
+                "is required, or `json`, `increment` or `update`, or `delete` or `take` must be true",
             );
             ItemAction::Delete
         }
@@ -290,7 +371,12 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
     }
 }
 
-fn increment(check: &mut Check, path: StepPath, message: v1::ItemIncrement, expiry: Expiry) -> ItemAction {
+pub(super) fn increment(
+    check: &mut Check,
+    path: StepPath,
+    message: v1::ItemIncrement,
+    expiry: Expiry,
+) -> ItemAction {
     let v1::ItemIncrement {
         delta,
         minimum,

@@ -167,13 +167,13 @@ shows! {
 }
 
 shows! {
-    |_| Reach::Named, |request, _| vec![account_of(&request.name)];
-    GetItemRequest,
+    |_| Reach::Named, |request, response| vec![if response.account.is_empty() { account_of(&request.name) } else { &response.account }];
     IncrementItemRequest,
 }
 
 shows! {
     |_| Reach::Named, |_, response| owners(response.item.as_slice());
+    GetItemRequest,
     LookupItemRequest,
     TakeItemRequest,
 }

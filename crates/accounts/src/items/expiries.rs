@@ -1,0 +1,56 @@
+//! The index of expiries. The realm may have millions of items, so no pass reads them all to find
+//! those that have expired. Each item with an expiry has an entry here instead.
+//!
+//! The entry only points, and the item decides. Setting the log clock back changes expiries, and
+//! begins an era. The entries of earlier eras sort first, so the next scan writes them anew.
+
+use holdfast_types::{AccountId, Item, ItemPlace, Millis, Stamp};
+
+use super::earliest;
+use crate::draft::Draft;
+use crate::{ExpiryKey, View};
+
+impl<V: View> Draft<'_, V> {
+    /// Makes the index follow an item of the realm.
+    pub(crate) fn settle_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
+        let era = self.ctx.doubt.era;
+        let [old, new] = [old, new].map(|item| {
+            let end = Stamp::in_era(era, item?.expire_time?.min(Stamp::TIME_MAX));
+            Some((end, item?.value.as_bytes().len() as u64 / 1024))
+        });
+        if old == new {
+            return;
+        }
+        let key = |end| ExpiryKey {
+            end,
+            place: place.clone(),
+        };
+        if let Some((end, _)) = old {
+            self.remove_expiry(key(end));
+        }
+        if let Some((end, kib)) = new {
+            self.ledger.expiries.insert(key(end), Some(kib));
+            let index = &mut self.inventory_mut(&AccountId::realm()).expiries;
+            index.first = earliest(index.first, Some(end));
+            index.first_new = earliest(index.first_new, Some(end));
+            index.due = earliest(index.due, Some(end.millis()));
+        }
+    }
+
+    pub(crate) fn remove_expiry(&mut self, key: ExpiryKey) {
+        self.ledger.expiries.insert(key, None);
+    }
+
+    /// Notes that the index began with `first` at this revision, and sets the next scan by that.
+    pub(crate) fn note_first_expiry(&mut self, revision: u64, first: Option<Stamp>) {
+        let (era, now) = (self.ctx.doubt.era, self.ctx.sure_time());
+        let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
+        let inventory = self.inventory_mut(&AccountId::realm());
+        let index = &mut inventory.expiries;
+        // `first_new` does not cover all that an older scan has missed.
+        if revision >= index.revision {
+            index.first = earliest(first, index.first_new.take());
+            (index.revision, index.due) = (inventory.revision, index.first.map(due));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Finds what a request has taken, in the copies that are kept for its retries.
+
+use holdfast_types::{AccountId, Item, ItemPlace};
+
+use crate::lookup::stored_id;
+use crate::{ItemAction, ItemKey, ItemsDone, StepPath, Transaction, View, kind};
+
+/// The items of a transaction's takes. `None`: one of the copies is gone.
+type Taken = Option<Vec<(ItemKey, Item)>>;
+
+/// What a transaction has taken. `account` and `done` are from its record. Only a take that is the
+/// whole request gets its etag and its expiry back.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn taken_by<V: View>(
+    view: &V,
+    transaction: &Transaction,
+    account: &AccountId,
+    done: &ItemsDone,
+) -> Result<Taken, V::Error> {
+    let parts = transaction.parts.iter().zip(&done.parts);
+    let parts = parts.map(|(part, done)| {
+        (
+            part.account.as_ref().unwrap_or(account),
+            &part.transaction,
+            done.item_revision,
+        )
+    });
+    let mut taken = Vec::new();
+    for (owner, part, revision) in parts.chain([(account, transaction, done.revision)]) {
+        for step in part.steps.iter().filter(|step| step.action == ItemAction::Take) {
+            let owner = stored_id(view, owner)?.unwrap_or_else(|| owner.clone());
+            let key = ItemKey::new(&owner, &ItemPlace::of_taken(revision, step.path.write()));
+            let inventory = view
+                .get::<kind::Inventory>(&owner)?
+                .map(|row| row.value)
+                .unwrap_or_default();
+            let copy = view.get::<kind::Item>(&key)?.map(|row| row.value);
+            let Some(mut item) = copy.filter(|copy| !inventory.has_deleted(&key.place.collection, copy))
+            else {
+                return Ok(None);
+            };
+            if step.path == StepPath::Alone {
+                (item.revision, item.expire_time) = (done.number.cast_unsigned(), done.expire_time);
+            }
+            taken.push((ItemKey::new(&owner, &step.place), item));
+        }
+    }
+    Ok(Some(taken))
+}
