@@ -20,9 +20,14 @@ public final class Item {
     this.message = message;
   }
 
-  /** The ID of its account. */
+  /** The ID of its account, or {@link Items#NO_ACCOUNT}. */
   public String accountId() {
     return message.getName().split("/", PARTS_OF_NAME)[3];
+  }
+
+  /** The name of its collection. */
+  public String collection() {
+    return message.getName().split("/", PARTS_OF_NAME)[5];
   }
 
   /** Its key within the collection. */

@@ -1,16 +1,16 @@
 package dev.holdfast;
 
 import com.google.protobuf.ByteString;
+import com.google.protobuf.Message;
 import dev.holdfast.v1.DeleteCollectionRequest;
 import dev.holdfast.v1.DeleteItemRequest;
 import dev.holdfast.v1.GetItemRequest;
 import dev.holdfast.v1.IncrementItemRequest;
 import dev.holdfast.v1.IncrementItemResponse;
 import dev.holdfast.v1.ItemCondition;
+import dev.holdfast.v1.ItemIncrement;
 import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.ItemWrite;
-import dev.holdfast.v1.ListItemsRequest;
-import dev.holdfast.v1.ListItemsResponse;
 import dev.holdfast.v1.LoginSession;
 import dev.holdfast.v1.LookupItemRequest;
 import dev.holdfast.v1.TakeItemRequest;
@@ -19,6 +19,7 @@ import dev.holdfast.v1.TransactRequest;
 import dev.holdfast.v1.TransactResponse;
 import dev.holdfast.v1.UpdateItemRequest;
 import dev.holdfast.v1.UpdateItemResponse;
+import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -36,10 +37,15 @@ import java.util.stream.Stream;
  */
 public final class Items {
   /**
-   * Stands for the key's account in {@code replace}, {@code touch}, {@code take} and {@code
-   * delete}, if the collection has unique keys.
+   * Stands for the account that has the key, if the collection has unique keys. A put, {@code
+   * clear} and a transaction need the account's ID.
    */
   public static final String ANY_ACCOUNT = "-";
+
+  /** Takes the place of the account in all calls, if the collection belongs to the realm. */
+  public static final String NO_ACCOUNT = "-";
+
+  private static final int KEY_BYTES_MAX = 512;
 
   final Holdfast holdfast;
   final String collection;
@@ -168,6 +174,16 @@ public final class Items {
     return replacing(expiringAfter(ttl).change(accountId, key)).handOver();
   }
 
+  /** Keeps an item from expiring. Returns its new etag, or nothing if it is gone. */
+  public Optional<String> removeExpiry(String accountId, String key) {
+    return replacing(expiringAfter(null).change(accountId, key).setRemoveExpiry(true)).await();
+  }
+
+  /** As {@link #removeExpiry}, without blocking. */
+  public CompletableFuture<Optional<String>> removeExpiryAsync(String accountId, String key) {
+    return replacing(expiringAfter(null).change(accountId, key).setRemoveExpiry(true)).handOver();
+  }
+
   /**
    * Reads a JSON text, and replaces it with what {@code edit} returns. After a conflict it begins
    * again, so {@code edit} may run several times. Returns the stored text, or nothing if the item
@@ -183,7 +199,7 @@ public final class Items {
     return updating(accountId, key, edit).handOver();
   }
 
-  /** Deletes all items of an account in this collection at once, as for "log out everywhere". */
+  /** Deletes at once all items that an account, or the realm, has in this collection. */
   public void clear(String accountId) {
     clearing(accountId).await();
   }
@@ -225,25 +241,34 @@ public final class Items {
 
   /** Adds to a counter, and returns its new value. An absent item counts as 0. */
   public long increment(String accountId, String key, long delta) {
-    return incrementing(accountId, key, delta).await();
+    return increment(accountId, key, delta, Long.MIN_VALUE, Long.MAX_VALUE);
   }
 
-  /** As {@link #increment}, without blocking. */
+  /** Adds to a counter. A sum beyond these bounds fails with COUNTER_OUT_OF_BOUNDS. */
+  public long increment(String accountId, String key, long delta, long minimum, long maximum) {
+    return incrementing(accountId, key, delta, minimum, maximum).await();
+  }
+
+  /** As {@link #increment(String, String, long)}, without blocking. */
   public CompletableFuture<Long> incrementAsync(String accountId, String key, long delta) {
-    return incrementing(accountId, key, delta).handOver();
+    return incrementAsync(accountId, key, delta, Long.MIN_VALUE, Long.MAX_VALUE);
+  }
+
+  /** As {@link #increment(String, String, long, long, long)}, without blocking. */
+  public CompletableFuture<Long> incrementAsync(
+      String accountId, String key, long delta, long minimum, long maximum) {
+    return incrementing(accountId, key, delta, minimum, maximum).handOver();
   }
 
   /** The items of an account whose keys have this prefix, sorted by key. */
   public Stream<Item> list(String accountId, String prefix) {
-    var request =
-        ListItemsRequest.newBuilder()
-            .setParent(parent(accountId))
-            .setPrefix(prefix)
-            .setPageSize(1_000)
-            .build();
-    return holdfast
-        .list(ItemServiceGrpc.getListItemsMethod(), request, ListItemsResponse::getItemsList)
-        .map(Item::new);
+    return list(accountId, Listing.all().prefix(prefix));
+  }
+
+  /** The items of an account, in the range and the order of the listing. */
+  public Stream<Item> list(String accountId, Listing listing) {
+    return holdfast.list(
+        ItemServiceGrpc.getListItemsMethod(), listing.request(parent(accountId)), listing::itemsOf);
   }
 
   /** A write with the expiry of this view. */
@@ -276,10 +301,21 @@ public final class Items {
         : List.of(condition.toBuilder().setCollection(collection).setKey(key).build());
   }
 
+  /** A key without an account may come from a link, so an empty or overlong one finds nothing. */
+  private <Q extends Message, R extends Message> Pending<R> finding(
+      MethodDescriptor<Q, R> method, Q request, String name) {
+    Pending<R> found = holdfast.start(method, request, true);
+    String beforeKey = name(ANY_ACCOUNT, "");
+    if (!name.startsWith(beforeKey)) {
+      return found;
+    }
+    int bytes = ByteString.copyFromUtf8(name.substring(beforeKey.length())).size();
+    return bytes == 0 || bytes > KEY_BYTES_MAX ? found.absentIfInvalid("name") : found;
+  }
+
   private Pending<Optional<Item>> getting(String accountId, String key) {
     var request = GetItemRequest.newBuilder().setName(name(accountId, key)).build();
-    return holdfast
-        .start(ItemServiceGrpc.getGetItemMethod(), request, true)
+    return finding(ItemServiceGrpc.getGetItemMethod(), request, request.getName())
         .mapFound(found -> new Item(found.getItem()));
   }
 
@@ -301,16 +337,24 @@ public final class Items {
   private Pending<TakeItemResponse> taking(String accountId, String key) {
     refuseCondition("take");
     var request = TakeItemRequest.newBuilder().setName(name(accountId, key)).build();
-    return holdfast.start(ItemServiceGrpc.getTakeItemMethod(), request, true);
+    return finding(ItemServiceGrpc.getTakeItemMethod(), request, request.getName());
   }
 
   private static OwnedItem owned(TakeItemResponse taken) {
     return new OwnedItem(taken.getAccountId(), taken.getAccountState(), new Item(taken.getItem()));
   }
 
-  private Pending<Long> incrementing(String accountId, String key, long delta) {
+  private Pending<Long> incrementing(
+      String accountId, String key, long delta, long minimum, long maximum) {
     refuseCondition("increment");
-    var request = IncrementItemRequest.newBuilder().setName(name(accountId, key)).setDelta(delta);
+    var request = IncrementItemRequest.newBuilder().setName(name(accountId, key));
+    if (minimum == Long.MIN_VALUE && maximum == Long.MAX_VALUE) {
+      // Releases before 0.5.0 know only this form.
+      request.setDelta(delta);
+    } else {
+      request.setIncrement(
+          ItemIncrement.newBuilder().setDelta(delta).setMinimum(minimum).setMaximum(maximum));
+    }
     if (expiry.hasTtl()) {
       request.setTtl(expiry.getTtl());
     } else if (expiry.hasExpireTime()) {
@@ -332,8 +376,7 @@ public final class Items {
   }
 
   private Pending<Optional<String>> replacing(UpdateItemRequest.Builder request) {
-    return holdfast
-        .start(ItemServiceGrpc.getUpdateItemMethod(), request.build(), true)
+    return finding(ItemServiceGrpc.getUpdateItemMethod(), request.build(), request.getName())
         .mapFound(UpdateItemResponse::getEtag);
   }
 
@@ -348,8 +391,10 @@ public final class Items {
           if (read.isEmpty()) {
             return holdfast.pending(CompletableFuture.completedFuture(Optional.empty()));
           }
-          String json = edit.apply(read.get().json());
-          var request = change(accountId, key).setEtag(read.get().etag()).setJson(json);
+          Item item = read.get();
+          String json = edit.apply(item.json());
+          // A unique key may have moved to another account, and have the same etag there.
+          var request = change(item.accountId(), key).setEtag(item.etag()).setJson(json);
           return client
               .get()
               .items(collection)
@@ -369,9 +414,10 @@ public final class Items {
       return writing(accountId, deletion(key)).done();
     }
     var request = DeleteItemRequest.newBuilder().setName(name(accountId, key)).setEtag(etag());
-    return holdfast
-        .start(ItemServiceGrpc.getDeleteItemMethod(), request.build(), condition == null)
-        .done();
+    var method = ItemServiceGrpc.getDeleteItemMethod();
+    return condition == null
+        ? finding(method, request.build(), request.getName()).done()
+        : holdfast.start(method, request.build(), false).done();
   }
 
   private Pending<String> writing(String accountId, ItemWrite.Builder write) {

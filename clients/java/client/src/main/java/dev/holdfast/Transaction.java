@@ -7,6 +7,7 @@ import dev.holdfast.v1.ItemIncrement;
 import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.ItemUpdate;
 import dev.holdfast.v1.ItemWrite;
+import dev.holdfast.v1.NewAccount;
 import dev.holdfast.v1.TransactRequest;
 import dev.holdfast.v1.TransactResponse;
 import dev.holdfast.v1.TransactionPart;
@@ -35,6 +36,25 @@ public final class Transaction {
    */
   public record Result(Map<String, String> itemEtags, List<Long> counters) {}
 
+  /**
+   * All that a {@link Result} has, and what the transaction has taken and created.
+   *
+   * @param taken the items in the order of the calls of {@code take}, without etag and expiry
+   * @param created the account of {@code createAccount}
+   */
+  public record Returned(
+      Map<String, String> itemEtags,
+      List<Long> counters,
+      List<Item> taken,
+      Optional<Account> created) {
+    private Result result() {
+      return new Result(itemEtags, counters);
+    }
+  }
+
+  /** Stands for the account that the transaction creates, if the cluster chooses its ID. */
+  public static final String NEW_ACCOUNT = "#new";
+
   private final Holdfast holdfast;
 
   /** What each account would get alone, by its ID. */
@@ -42,6 +62,12 @@ public final class Transaction {
 
   /** The account of each increment. */
   private final List<String> counted = new ArrayList<>();
+
+  /** The account of each take. */
+  private final List<String> takenFrom = new ArrayList<>();
+
+  /** The account to create, if any, by the ID that the steps use for it. */
+  private final Map<String, NewAccount> created = new HashMap<>();
 
   private final Set<String> updated = new HashSet<>();
   private boolean committed;
@@ -85,6 +111,13 @@ public final class Transaction {
     return write(items, accountId, items.deletion(key));
   }
 
+  /** Deletes an item that must exist. {@link #commitReturning} returns it. */
+  public Transaction take(Items items, String accountId, String key) {
+    write(items, accountId, items.expiringAfter(null).value(key).setTake(true));
+    takenFrom.add(accountId);
+    return this;
+  }
+
   /** Adds to a counter. An absent item counts as 0. */
   public Transaction increment(Items items, String accountId, String key, long delta) {
     return increment(items, accountId, key, delta, Long.MIN_VALUE, Long.MAX_VALUE);
@@ -118,6 +151,24 @@ public final class Transaction {
     return this;
   }
 
+  /** Requires that an item has this JSON text, byte for byte. */
+  public Transaction requireValue(Items items, String accountId, String key, String json) {
+    condition(items, accountId, key).setJson(json);
+    return this;
+  }
+
+  /** Requires that an item has these bytes. */
+  public Transaction requireValue(Items items, String accountId, String key, byte[] data) {
+    condition(items, accountId, key).setData(ByteString.copyFrom(data));
+    return this;
+  }
+
+  /** Requires that an account is active. */
+  public Transaction requireActive(String accountId) {
+    part(accountId).addConditionsBuilder().setAccountActive(true);
+    return this;
+  }
+
   /** Requires that an account is still as it was read. Its items and logins may have changed. */
   public Transaction requireUnchanged(Account read) {
     if (read.getEtag().isEmpty()
@@ -148,13 +199,42 @@ public final class Transaction {
     return this;
   }
 
+  /** Creates an account with a new ID. Other steps name it {@link #NEW_ACCOUNT}. */
+  public Transaction createAccount(Consumer<Draft> fields) {
+    return createAccount("", fields);
+  }
+
+  /** Creates an account with this ID. Other steps can write its items, without conditions. */
+  public Transaction createAccount(String id, Consumer<Draft> fields) {
+    if (!created.isEmpty()) {
+      throw new IllegalArgumentException("a transaction creates only one account");
+    }
+    Draft draft = new Draft(Account.getDefaultInstance());
+    fields.accept(draft);
+    var account = Differences.creatable(draft.account().build());
+    String named = id.isEmpty() ? NEW_ACCOUNT : id;
+    part(named).clearName();
+    created.put(named, NewAccount.newBuilder().setAccountId(id).setAccount(account).build());
+    return this;
+  }
+
   /** Checks all conditions, and then makes all changes. */
   public Result commit() {
-    return committing().await();
+    return committing().map(Returned::result).await();
   }
 
   /** As {@link #commit}, without blocking. */
   public CompletableFuture<Result> commitAsync() {
+    return committing().map(Returned::result).handOver();
+  }
+
+  /** As {@link #commit}, and also returns the taken items and the new account. */
+  public Returned commitReturning() {
+    return committing().await();
+  }
+
+  /** As {@link #commitReturning}, without blocking. */
+  public CompletableFuture<Returned> commitReturningAsync() {
     return committing().handOver();
   }
 
@@ -192,27 +272,28 @@ public final class Transaction {
     }
   }
 
-  private Pending<Result> committing() {
+  private Pending<Returned> committing() {
     refuseIfCommitted();
     if (parts.isEmpty()) {
       throw new IllegalStateException("the transaction is empty");
     }
     var request =
-        parts.size() == 1
+        parts.size() == 1 && created.isEmpty()
             ? parts.values().iterator().next()
             : TransactRequest.newBuilder()
                 .setParent(holdfast.realmName())
-                .addAllParts(parts.values().stream().map(Transaction::asPart).toList());
+                .addAllParts(parts.keySet().stream().map(this::asPart).toList());
     committed = true;
     return holdfast
         .start(ItemServiceGrpc.getTransactMethod(), request.build(), false)
-        .map(this::result);
+        .map(this::returned);
   }
 
-  private static TransactionPart asPart(TransactRequest.Builder alone) {
+  private TransactionPart asPart(String id) {
+    TransactRequest.Builder alone = parts.get(id);
     if (alone.getIdentifierChangesCount() > 0) {
       throw new IllegalArgumentException(
-          "a transaction with several accounts cannot change identifiers");
+          "a transaction with several accounts or the realm's items cannot change identifiers");
     }
     var part =
         TransactionPart.newBuilder()
@@ -225,27 +306,38 @@ public final class Transaction {
     if (alone.hasUpdateMask()) {
       part.setAccount(alone.getAccount()).setUpdateMask(alone.getUpdateMask());
     }
+    Optional.ofNullable(created.get(id)).ifPresent(part::setNewAccount);
     return part.build();
   }
 
-  private Result result(TransactResponse response) {
+  private Returned returned(TransactResponse response) {
     Map<String, String> etags = new HashMap<>();
-    Long[] counters = new Long[counted.size()];
-    // The response has the sums account by account.
-    var sums = response.getCountersList().iterator();
     var results = response.getPartsList().iterator();
     parts.forEach(
         (id, part) -> {
-          String etag = parts.size() == 1 ? response.getItemEtag() : results.next().getItemEtag();
+          String etag = results.hasNext() ? results.next().getItemEtag() : response.getItemEtag();
           if (part.getWritesCount() > 0) {
-            etags.put(id, etag);
-          }
-          for (int at = 0; at < counters.length; at++) {
-            if (counted.get(at).equals(id)) {
-              counters[at] = sums.next();
-            }
+            etags.put(id.equals(NEW_ACCOUNT) ? response.getAccount().getAccountId() : id, etag);
           }
         });
-    return new Result(Map.copyOf(etags), List.of(counters));
+    return new Returned(
+        Map.copyOf(etags),
+        inOrderOf(counted, response.getCountersList()),
+        inOrderOf(takenFrom, response.getTakenList().stream().map(Item::new).toList()),
+        created.isEmpty() ? Optional.empty() : Optional.of(response.getAccount()));
+  }
+
+  /** A response has its results account by account. {@code steps} has the account of each step. */
+  private <T> List<T> inOrderOf(List<String> steps, List<T> results) {
+    List<T> ordered = new ArrayList<>(results);
+    var remaining = results.iterator();
+    for (String id : parts.keySet()) {
+      for (int at = 0; at < steps.size(); at++) {
+        if (steps.get(at).equals(id)) {
+          ordered.set(at, remaining.next());
+        }
+      }
+    }
+    return List.copyOf(ordered);
   }
 }

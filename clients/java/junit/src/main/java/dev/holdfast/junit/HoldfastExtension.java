@@ -1,13 +1,14 @@
 package dev.holdfast.junit;
 
 import com.google.protobuf.Duration;
-import com.google.protobuf.FieldMask;
 import dev.holdfast.Holdfast;
 import dev.holdfast.v1.Collection;
+import dev.holdfast.v1.CollectionOwner;
 import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.DeleteRealmRequest;
 import dev.holdfast.v1.RealmServiceGrpc;
-import java.util.List;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.UUID;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
@@ -20,7 +21,7 @@ import org.junit.jupiter.api.extension.ParameterResolver;
  * BeforeEach} methods get the same realm.
  */
 public final class HoldfastExtension implements ParameterResolver {
-  private final List<String> collections;
+  private final Map<String, Collection> collections = new HashMap<>();
 
   /** For {@code ExtendWith}. The realms have no collections. */
   public HoldfastExtension() {
@@ -29,7 +30,23 @@ public final class HoldfastExtension implements ParameterResolver {
 
   /** For {@code RegisterExtension}. The realms have these collections of items. */
   public HoldfastExtension(String... collections) {
-    this.collections = List.of(collections);
+    for (String name : collections) {
+      this.collections.put(name, Collection.getDefaultInstance());
+    }
+  }
+
+  /** A copy whose realms also own these collections. Their items need no account and no expiry. */
+  public HoldfastExtension withRealmCollections(String... names) {
+    var rules =
+        Collection.newBuilder()
+            .setOwner(CollectionOwner.COLLECTION_OWNER_REALM)
+            .setNoPersonalData(true);
+    HoldfastExtension copy = new HoldfastExtension();
+    copy.collections.putAll(collections);
+    for (String name : names) {
+      copy.collections.put(name, rules.build());
+    }
+    return copy;
   }
 
   @Override
@@ -60,13 +77,8 @@ public final class HoldfastExtension implements ParameterResolver {
     Holdfast client = node.settings().realm(id).connect();
     var request = CreateRealmRequest.newBuilder();
     request.getRealmBuilder().setName(client.realmName());
-    for (String name : collections) {
-      request
-          .getRealmBuilder()
-          .getConfigBuilder()
-          .putCollections(name, Collection.getDefaultInstance());
-      request.setUpdateMask(FieldMask.newBuilder().addPaths("config.collections"));
-    }
+    request.getRealmBuilder().getConfigBuilder().putAllCollections(collections);
+    request.getUpdateMaskBuilder().addPaths("config.collections");
     client.call(RealmServiceGrpc.getCreateRealmMethod(), request.build());
     return new Realm(id, client, node);
   }

@@ -11,6 +11,7 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
 import dev.holdfast.Items;
+import dev.holdfast.Listing;
 import dev.holdfast.OwnedItem;
 import dev.holdfast.Transaction;
 import dev.holdfast.Values;
@@ -62,6 +63,12 @@ class ItemsTest {
             key -> sessions.update("ada", key, old -> "2"),
             key -> sessions.increment("ada", key, 1),
             key -> sessions.take(key),
+            key -> sessions.removeExpiry(Items.ANY_ACCOUNT, key),
+            key -> sessions.increment("ada", key, 1, 0, 9),
+            key -> sessions.list("ada", Listing.all().startKey(key)).toList(),
+            key -> sessions.list("ada", Listing.all().endKey(key)).toList(),
+            key -> holdfast.transaction().take(sessions, "ada", key).commit(),
+            key -> holdfast.transaction().requireValue(sessions, "ada", key, "1").commit(),
             key -> sessions.delete("ada", key),
             key -> sessions.delete(Items.ANY_ACCOUNT, key),
             key -> sessions.list("ada", key).toList(),
@@ -123,6 +130,35 @@ class ItemsTest {
     sessions.delete(Items.ANY_ACCOUNT, "s");
     assertEquals(Optional.empty(), sessions.lookup("s".repeat(600)));
     assertReason("INVALID_FIELD", () -> credit.lookup("s"));
+  }
+
+  @Test
+  void anUpdateByKeyStaysInTheAccountThatItHasRead() {
+    String etag = sessions.put("ada", "s", "1");
+    sessions.update(
+        Items.ANY_ACCOUNT,
+        "s",
+        old -> {
+          sessions.delete("ada", "s");
+          assertEquals(etag, sessions.put("bob", "s", "5"));
+          return old;
+        });
+    assertEquals(6, sessions.increment(Items.ANY_ACCOUNT, "s", 1));
+    assertEquals(Optional.of("60"), sessions.update(Items.ANY_ACCOUNT, "s", old -> old + "0"));
+    assertEquals("bob", sessions.get(Items.ANY_ACCOUNT, "s").orElseThrow().accountId());
+    assertReason("ITEM_NOT_FOUND", () -> sessions.increment(Items.ANY_ACCOUNT, "other", 1));
+  }
+
+  @Test
+  void aMalformedKeyFromALinkFindsNothing() {
+    for (String key : List.of("", "\u00e9".repeat(257))) {
+      assertEquals(Optional.empty(), sessions.get(Items.ANY_ACCOUNT, key));
+      assertEquals(Optional.empty(), sessions.take(key));
+      assertEquals(Optional.empty(), sessions.touch(Items.ANY_ACCOUNT, key, Duration.ofHours(1)));
+      sessions.delete(Items.ANY_ACCOUNT, key);
+      assertReason("INVALID_FIELD", () -> sessions.increment(Items.ANY_ACCOUNT, key, 1));
+    }
+    assertReason("INVALID_FIELD", () -> credit.take("s"));
   }
 
   @Test
