@@ -63,6 +63,7 @@ func startCluster(t *testing.T) *cluster {
 		c.start(i)
 	}
 	c.command("collection", "set", plainCollection)
+	c.command("collection", "set", realmCollection, "--owner", "realm", "--default-ttl", "1h")
 	c.command("collection", "set", keyedCollection, "--unique-keys", "true")
 	return c
 }

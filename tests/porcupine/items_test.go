@@ -8,7 +8,11 @@ import (
 	"sync/atomic"
 )
 
-const plainCollection = "things"
+const (
+	plainCollection = "things"
+	realmCollection = "limits"
+	noAccount       = realm + "/accounts/-"
+)
 
 func itemName(account, collection, key string) string {
 	return account + "/collections/" + collection + "/items/" + key
@@ -46,6 +50,10 @@ type item struct {
 
 func newItem(c *cluster, id string) object {
 	return &item{name: itemName(createAccount(c, id), plainCollection, "item")}
+}
+
+func newRealmItem(_ *cluster, id string) object {
+	return &item{name: itemName(noAccount, realmCollection, id)}
 }
 
 func (i *item) read() operation {
@@ -120,6 +128,10 @@ type counter struct{ name string }
 
 func newCounter(c *cluster, id string) object {
 	return counter{itemName(createAccount(c, id), plainCollection, "counter")}
+}
+
+func newRealmCounter(_ *cluster, id string) object {
+	return counter{itemName(noAccount, realmCollection, id)}
 }
 
 func (c counter) read() operation { return getItem(c.name) }

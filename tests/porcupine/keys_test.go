@@ -63,7 +63,7 @@ func (k uniqueKey) put(owner, value int64) operation {
 }
 
 func (k uniqueKey) byKey() fields {
-	return fields{"name": itemName(realm+"/accounts/-", keyedCollection, k.key)}
+	return fields{"name": itemName(noAccount, keyedCollection, k.key)}
 }
 
 func (k uniqueKey) take() operation {

@@ -46,6 +46,8 @@ type workload struct {
 var workloads = []workload{
 	{"item", newItem, []string{"ETAG_MISMATCH", "ITEM_EXISTS", "ITEM_NOT_FOUND"}},
 	{"counter", newCounter, nil},
+	{"realm-item", newRealmItem, []string{"ETAG_MISMATCH", "ITEM_EXISTS", "ITEM_NOT_FOUND"}},
+	{"realm-counter", newRealmCounter, nil},
 	{"account", newAccount, []string{"ETAG_MISMATCH"}},
 	{"key", newUniqueKey, []string{"ITEM_KEY_UNAVAILABLE", "ITEM_NOT_FOUND"}},
 	{"transfer", newBank, []string{"COUNTER_OUT_OF_BOUNDS"}},

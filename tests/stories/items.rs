@@ -307,3 +307,30 @@ async fn a_list_across_accounts_names_them() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_brings_the_realms_own_items_and_their_rules() {
+    let cluster = Cluster::single().await;
+    let copying = [
+        "collection set limits --owner realm --default-ttl 1h",
+        "collection set cards --owner realm --no-personal-data true",
+        "account create --id ann",
+        "item add - limits 203.0.113.7 1 --maximum 1",
+        "item put - cards a --json 50",
+        "export $/accounts.jsonl --restorable",
+        "item export $/items.jsonl",
+        "realm create copy",
+        "import --restore $/accounts.jsonl --realm copy",
+        "item import $/items.jsonl --realm copy",
+    ];
+    succeeds(&cluster, &copying).await;
+    let items = exported(&cluster, "default").await;
+    assert_eq!((items.len(), &items[0]["account_id"]), (2, &json!("-")));
+    assert_eq!(exported(&cluster, "copy").await, items);
+    let refused = run(
+        &cluster,
+        "item add - limits 203.0.113.7 1 --maximum 1 --realm copy",
+    )
+    .await;
+    assert!((refused.stdout + &refused.stderr).contains("COUNTER_OUT_OF_BOUNDS"));
+}

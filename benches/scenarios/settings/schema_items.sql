@@ -39,3 +39,15 @@ CREATE TABLE IF NOT EXISTS counters (
     updated    timestamptz NOT NULL DEFAULT now(),
     PRIMARY KEY (account_id, collection, key)
 );
+
+-- Counters without an account. Like Holdfast's, they have an index by their expiry.
+CREATE TABLE IF NOT EXISTS limits (
+    collection text NOT NULL,
+    key        text NOT NULL,
+    value      bigint NOT NULL,
+    etag       bigint NOT NULL DEFAULT nextval('etags'),
+    updated    timestamptz NOT NULL DEFAULT now(),
+    expires    timestamptz NOT NULL,
+    PRIMARY KEY (collection, key)
+);
+CREATE INDEX IF NOT EXISTS limits_by_expiry ON limits (expires);

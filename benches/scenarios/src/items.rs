@@ -22,6 +22,8 @@ pub(crate) const COLLECTION: &str = "tokens";
 pub(crate) const KEYED: &str = "cookies";
 /// The collection of the counters that transfers change.
 pub(crate) const CREDIT: &str = "credit";
+/// Two collections of the realm. Their counters expire after a day, and after a minute.
+pub(crate) const LIMITS: [(&str, u32); 2] = [("limits", 86_400), ("bursts", 60)];
 /// Size of each value.
 pub(crate) const VALUE_BYTES: u32 = 200;
 /// Concurrent transactions of each client that fills a store.
@@ -55,6 +57,12 @@ pub(crate) enum Kind {
     Transfers,
     /// Each write moves credit to the first account.
     TransfersToOne,
+    /// Each write adds to a counter of the realm.
+    Limits,
+    /// The same, but a counter lives for a minute.
+    Bursts,
+    /// All writes add to the same counter of the realm.
+    OneLimit,
 }
 
 impl Items {
@@ -63,12 +71,21 @@ impl Items {
         account_id(self.first + hash % self.accounts)
     }
 
+    /// The entry of [`LIMITS`], if the items are the realm's.
+    fn limit(self) -> Option<(&'static str, u32)> {
+        match self.kind {
+            Kind::Limits | Kind::OneLimit => Some(LIMITS[0]),
+            Kind::Bursts => Some(LIMITS[1]),
+            _ => None,
+        }
+    }
+
     /// The sender and the receiver, if a write of this key is a transfer. They always differ.
     fn parties_of(self, key: &str) -> Option<[String; 2]> {
         let hash = || BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let accounts = self.accounts.get().max(2);
         let to = match self.kind {
-            Kind::Plain | Kind::Keyed => return None,
+            Kind::Plain | Kind::Keyed | Kind::Limits | Kind::Bursts | Kind::OneLimit => return None,
             Kind::Transfers => (hash() >> 32) % accounts,
             Kind::TransfersToOne => 0,
         };
@@ -109,6 +126,14 @@ pub(crate) trait Driver: Send + Sync + 'static {
     /// Moves one credit from the call's account to another, unless that leaves too little.
     fn transfer(&self, call: Call<'_>, to: &str) -> impl Future<Output = Result<(), Failure>> + Send;
 
+    /// Adds one to counters in one of [`LIMITS`].
+    fn count(
+        &self,
+        call: Call<'_>,
+        limit: (&str, u32),
+        keys: Vec<String>,
+    ) -> impl Future<Output = Result<(), Failure>> + Send;
+
     /// Stores keys with their values.
     fn put(
         &self,
@@ -148,6 +173,17 @@ impl<D: Driver> AsAccounts<D> {
     }
 
     async fn write(&self, key: String, value: Vec<u8>, is_gathered: bool) -> Result<(), Failure> {
+        if let Some(limit) = self.items.limit() {
+            let key = if self.items.kind == Kind::OneLimit {
+                "all".to_owned()
+            } else {
+                key
+            };
+            return self
+                .driver
+                .count(self.call("-", is_gathered), limit, vec![key])
+                .await;
+        }
         if let Some([from, to]) = self.items.parties_of(&key) {
             return self.driver.transfer(self.call(&from, is_gathered), &to).await;
         }
@@ -210,6 +246,10 @@ impl<D: Driver> Session for AsAccounts<D> {
 
     async fn import(&mut self, records: Vec<Record>, _existing: Existing) -> Result<(), Failure> {
         let this = &*self;
+        if let Some(limit) = self.items.limit() {
+            let keys = records.into_iter().map(|record| record.id).collect();
+            return self.driver.count(this.call("-", false), limit, keys).await;
+        }
         if matches!(self.items.kind, Kind::Transfers | Kind::TransfersToOne) {
             let transfers =
                 futures::stream::iter(records).map(|record| this.write(record.id, record.payload, false));

@@ -95,6 +95,9 @@ pub struct ItemsDone {
     pub counters: Vec<i64>,
     /// The results of its parts, if it has any.
     pub parts: Vec<PartDone>,
+    /// Whether it has items of the realm, and its events name all that it has written. Many
+    /// requests write such items in one log entry, so an undo could not tell that from the rows.
+    pub is_all_announced: bool,
 }
 
 /// What a transaction did in one of its accounts.

@@ -94,7 +94,7 @@ impl World {
             rights: Default::default(),
             growth: Default::default(),
             protective_bytes: 0,
-            taken: None,
+            taken: Vec::new(),
             valid_until: None,
             erasures: Default::default(),
         };

@@ -51,7 +51,7 @@ fn found<T>(answer: Result<Option<T>, ClientError>) -> Result<Option<T>, ClientE
 impl Gather {
     /// The name of an account of this realm.
     fn name_of(&self, account_id: &str) -> Result<String, ClientError> {
-        let account_id = AccountId::new(account_id).map_err(|why| {
+        let account_id = AccountId::of_owner(account_id).map_err(|why| {
             let message = format!("account_id: {why}");
             let mut error = ClientError::local(Code::InvalidArgument, message, Outcome::NotApplied);
             error
@@ -75,7 +75,8 @@ impl Gather {
         Ok(found(answer.map(|response| response.account))?.map(|account| v1::Account { name, ..account }))
     }
 
-    /// Reads one item. Returns `None` if it or its account does not exist.
+    /// Reads one item. Returns `None` if it or its account does not exist. `-` stands for the
+    /// realm, or for the account that has a unique key.
     pub async fn get_item(
         &self,
         account_id: &str,
@@ -91,7 +92,13 @@ impl Gather {
             consistency: None,
         };
         let answer = self.client.get_item(request, &self.options).await;
-        Ok(found(answer.map(|response| response.item))?.map(|item| v1::Item { name, ..item }))
+        Ok(found(answer.map(|response| response.item))?.map(|item| {
+            if account_id == "-" {
+                item
+            } else {
+                v1::Item { name, ..item }
+            }
+        }))
     }
 
     /// Puts and deletes items of one account, and changes the account, all or nothing.

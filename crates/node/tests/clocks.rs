@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_backup::time_text;
-use holdfast_types::{Clock, FEATURE_LEVEL};
+use holdfast_types::{Clock, FEATURE_LEVEL, RowKind};
 use holdfast_wire::v1::AlarmKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -12,7 +12,7 @@ use uuid::{NoContext, Timestamp, Uuid};
 use crate::common::json::Api;
 use crate::common::time::TestClock;
 use crate::common::{Cluster, eventually, request_id, stored};
-use crate::items::item;
+use crate::items::{item, rows};
 
 const REALM: &str = "realms/default";
 const ANN: &str = "realms/default/accounts/ann";
@@ -290,4 +290,23 @@ async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
         "REQUEST_ID_EXPIRED request_id"
     );
     assert_eq!(world.alarm().await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_realms_items_are_removed_by_the_true_time() {
+    let (mut world, own) = (World::new(1).await, "realms/default/accounts/-");
+    let limits = json!({ "owner": "COLLECTION_OWNER_REALM", "defaultTtl": "120s" });
+    world
+        .api()
+        .set_rule(REALM, "collections", json!({ "limits": limits }))
+        .await;
+    world.api().put(own, "limits/old", 1).await;
+    world.restart_with(40 * DAY).await;
+    world.api().put(own, "limits/new", 2).await;
+    world.set_clocks(0).await;
+    assert_eq!(world.api().get(own, "limits/old").await, "1");
+    assert_eq!(world.api().get(own, "limits/new").await, "2");
+    sleep(Duration::from_secs(130)).await;
+    assert_eq!(rows(&world.cluster, RowKind::Expiry), 0);
+    assert_eq!(world.api().usage(REALM).await[1], 2, "only those of ann are left");
 }

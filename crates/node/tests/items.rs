@@ -2,7 +2,9 @@
 
 mod keys;
 mod lifecycle;
+mod of_realm;
 mod parts;
+mod sign_ups;
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;
@@ -71,7 +73,13 @@ impl Api {
 
     /// All items of a list as `KEY=VALUE`, read in pages of two.
     async fn list(&self, account: &str, collection: &str, prefix: &str) -> Vec<String> {
-        let mut request = json!({ "parent": format!("{account}/collections/{collection}"), "prefix": prefix, "pageSize": 2 });
+        self.list_with(account, collection, json!({ "prefix": prefix }))
+            .await
+    }
+
+    async fn list_with(&self, account: &str, collection: &str, mut request: Value) -> Vec<String> {
+        (request["parent"], request["pageSize"]) =
+            (format!("{account}/collections/{collection}").into(), 2.into());
         let mut all = Vec::new();
         loop {
             let page = self.ok("ListItems", request.clone()).await;
@@ -101,7 +109,7 @@ impl Api {
 }
 
 /// The number of stored rows of a kind in the family of items.
-fn rows(cluster: &Cluster, kind: RowKind) -> usize {
+pub(crate) fn rows(cluster: &Cluster, kind: RowKind) -> usize {
     let view = cluster.nodes[&1].group().view();
     let all = view.scan(Family::Activity, Unbounded, Unbounded, Direction::Forward);
     all.filter(|row| kind.has_key(&row.as_ref().unwrap().0)).count()

@@ -33,8 +33,8 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
-    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemEvent, ItemView, Place, Side,
-    Writes,
+    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemEvent, ItemView, NO_ACCOUNT,
+    Place, Side, Writes,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT};
 pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
@@ -58,7 +58,7 @@ pub const PEOPLE_ACCOUNTS: &str = "person.";
 
 /// Whether only the judge of logins, that of items, or that of erasures knows this account.
 pub fn is_set_apart(account: &str) -> bool {
-    [LOGIN_ACCOUNTS, ITEM_ACCOUNTS, PEOPLE_ACCOUNTS]
+    [LOGIN_ACCOUNTS, ITEM_ACCOUNTS, PEOPLE_ACCOUNTS, "-"]
         .iter()
         .any(|start| account.starts_with(start))
 }

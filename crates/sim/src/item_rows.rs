@@ -11,7 +11,9 @@ use holdfast_machine::envelope;
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
-use holdfast_types::{Account, AccountState, Family, LoginNamespace, Millis, Owner, RowKind, Usage};
+use holdfast_types::{
+    Account, AccountId, AccountState, Family, LoginNamespace, Millis, Owner, RowKind, Stamp, Usage,
+};
 
 use crate::history::ITEM_ACCOUNTS;
 use crate::privacy::keys::ring_of;
@@ -40,6 +42,8 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
             scanned = scanned + usage_of(&account);
             problems.extend(check_inventory(&**view, &ring, &rows, &account)?);
         }
+        problems.extend(check_inventory(&**view, &ring, &rows, &Account::of_realm())?);
+        problems.extend(check_expiries(&ring, &rows)?);
         problems.extend(check_claims(&ring, &rows, log_clock)?);
         let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
         for row in item::scan(&**view, &ring, realm, Scope::Realm, None) {
@@ -105,6 +109,32 @@ fn check_inventory(
     Ok(Some(format!(
         "account {id} of the realm {realm} {wrong}: {scanned:?}, {inventory:?}"
     )))
+}
+
+/// A later scan of the index finds each item of the realm that expires, and nothing else.
+fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, EngineError> {
+    let (view, realm, owner) = (rows.stored(), rows.realm(), AccountId::realm());
+    let index = item::inventory(view, realm, &owner)?.unwrap_or_default().expiries;
+    let mut expiring = BTreeSet::new();
+    for row in item::scan(view, ring, realm, Scope::Account(&owner), None) {
+        expiring.extend(
+            row?.item
+                .and_then(|(key, item)| item.expire_time.map(|_| key.place)),
+        );
+    }
+    let mut is_sound = true;
+    for entry in schema::expiry::entries(view, realm, Stamp(0)) {
+        let (entry, _) = entry?;
+        is_sound &= expiring.remove(&entry.place)
+            && index.due.is_some()
+            && index.first.is_some_and(|first| first <= entry.end);
+    }
+    Ok((!is_sound || !expiring.is_empty()).then(|| {
+        format!(
+            "the index of expiries of the realm {} is wrong: {index:?}, lacking {expiring:?}",
+            realm.id
+        )
+    }))
 }
 
 /// Each item with a unique key has the claim on it, and each such claim has the row of an item.

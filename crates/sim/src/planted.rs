@@ -428,6 +428,14 @@ pub const PLANTED: &[Planted] = &[
         within: 20,
     },
     Planted {
+        name: "expiry-forgets-its-item",
+        what: "an expired item of the realm loses its entry in the index, but keeps its row",
+        caught_by: "item rows",
+        needs: "such an item; no fault",
+        scenario: None,
+        within: 20,
+    },
+    Planted {
         name: "take-succeeds-twice",
         what: "a take returns the item, but does not delete it",
         caught_by: "items",

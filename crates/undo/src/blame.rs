@@ -182,6 +182,17 @@ fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
         .collect()
 }
 
+/// Whether an entry may have taken this item. Strangers share the realm's items, so there only the
+/// requests count that name it.
+fn may_take(entry: &Entry, field: &Field) -> bool {
+    let naming = || entry.events.iter().filter(|event| names(event, field));
+    let is_shared = naming().any(|event| event.value.account.is_realm());
+    entry
+        .takes
+        .iter()
+        .any(|take| !is_shared || take.is_none_or(|stamp| naming().any(|event| event.stamp == stamp)))
+}
+
 fn any(events: &[&Event], field: &Field) -> bool {
     events.iter().any(|event| names(event, field))
 }
@@ -301,7 +312,8 @@ impl Blame<'_> {
                     self.by_job(change, entry, share);
                 }
                 (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),
-                (false, _) if has_expired && !entry.has_take && !any(&asked, &change.field) => {}
+                (false, _)
+                    if has_expired && !may_take(entry, &change.field) && !any(&asked, &change.field) => {}
                 (false, _) => {
                     unwound += usize::from(self.by_other(change) && self.tied.contains(&change.field))
                 }
@@ -357,7 +369,7 @@ impl Blame<'_> {
             if mark.steps.is_empty() {
                 self.marks.remove(&change.field);
             }
-        } else if entry.has_take && matches!(change.field, Field::Item(..)) {
+        } else if may_take(entry, &change.field) && matches!(change.field, Field::Item(..)) {
             mark.conflict.get_or_insert(Conflict::Taken);
         }
     }

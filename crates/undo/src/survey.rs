@@ -11,7 +11,9 @@ use holdfast_backup::{Rows, head};
 use holdfast_keys::Keyring;
 use holdfast_machine::{SequencedRow, envelope, layout};
 use holdfast_storage::schema::{account, change, keys, realm};
-use holdfast_types::{AccountId, Corrections, Family, Millis, Realm, RealmNumber, RequestId, RowKind};
+use holdfast_types::{
+    AccountId, Corrections, Family, ItemPlace, Millis, Realm, RealmNumber, RequestId, RowKind,
+};
 
 use crate::Error;
 use crate::archive::Archive;
@@ -88,6 +90,9 @@ pub(crate) struct Wanted {
     pub(crate) grouped_slots: BTreeSet<[u8; 4]>,
     pub(crate) credentials: bool,
     pub(crate) collections: BTreeSet<String>,
+    /// The realm's items that the job has changed, because it may have millions of others. An empty
+    /// key stands for a whole collection.
+    pub(crate) of_realm: HashSet<ItemPlace>,
     /// Whether logins matter, because they show that a new account is in use.
     pub(crate) uses: bool,
     /// The log index of the job's first change.
@@ -137,6 +142,10 @@ impl Wanted {
             ChangeKind::Created => self.uses = true,
             ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone => {}
             _ => self.credentials |= event.fields.iter().any(|name| name == "credentials"),
+        }
+        if event.account.is_realm() {
+            self.of_realm
+                .extend(event.items.iter().map(|item| item.place.clone()));
         }
         self.collections
             .extend(event.items.into_iter().map(|item| item.place.collection));

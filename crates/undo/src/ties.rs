@@ -199,7 +199,7 @@ pub(crate) async fn find_handovers(
 struct Silent {
     /// The account, the collection and the stamp of each such item. A deletion has no stamp.
     items: Vec<(AccountId, String, Option<Stamp>)>,
-    /// The number of accounts in each request about items.
+    /// The number of accounts in each request that may have written such items.
     parties: HashMap<Stamp, usize>,
 }
 
@@ -232,7 +232,9 @@ impl Silent {
             .filter(|row| row.0 == Family::Request && !silent.items.is_empty());
         for value in records.filter_map(|row| row.2.as_ref()) {
             let row = open(value)?;
-            if let Outcome::Transacted { items, .. } = request::decode(row.body)?.outcome {
+            if let Outcome::Transacted { items, .. } = request::decode(row.body)?.outcome
+                && !items.is_all_announced
+            {
                 silent.parties.insert(row.stamp, items.parts.len());
             }
         }

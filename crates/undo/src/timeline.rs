@@ -10,7 +10,7 @@ use holdfast_accounts::{ItemKey, Kind, View, kind};
 use holdfast_backup::Rows;
 use holdfast_client::v1;
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{AccountId, Inventory};
+use holdfast_types::{AccountId, Inventory, Stamp};
 use holdfast_wire::convert::accounts;
 
 use crate::survey::{Event, Survey, decode_event};
@@ -25,7 +25,7 @@ pub(crate) struct Entry {
     pub(crate) events: Vec<Event>,
     /// Also the fields in which only a time has changed.
     pub(crate) changes: Vec<Change>,
-    pub(crate) has_take: bool,
+    pub(crate) takes: Vec<Option<Stamp>>,
     pub(crate) has_use: bool,
 }
 
@@ -67,7 +67,7 @@ impl<'s> Timeline<'s> {
         while let Some((_, part, stored)) = self.trail.next_if(|version| version.0 == index) {
             match part {
                 Part::Event(_) => entry.events.push(decode_event(&stored.unwrap_or_default())?.1),
-                Part::Take => entry.has_take = true,
+                Part::Take(stamp) => entry.takes.push(stamp),
                 Part::Use => entry.has_use = true,
                 Part::Account => {
                     let account = self.open::<kind::Account>(&self.id, stored)?;

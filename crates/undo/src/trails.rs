@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_backup::head;
+use holdfast_machine::envelope;
 use holdfast_storage::schema::account;
-use holdfast_types::{Family, ItemPlace, RowKind, TAKEN_ITEMS};
+use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS};
 
 use crate::Error;
 use crate::archive::Archive;
@@ -33,8 +34,8 @@ pub(crate) enum Part {
     Credentials,
     Inventory,
     Item(Box<ItemPlace>),
-    /// An item was taken.
-    Take,
+    /// The request with this stamp took an item. `None`: the stamp cannot be read.
+    Take(Option<Stamp>),
     /// A login, or any other item.
     Use,
 }
@@ -153,26 +154,41 @@ impl Trails {
         }
         let (owner, suffix) = split_key(key)?;
         let name = self.name(wanted, owner)?;
+        let is_realm = owner[HEAD_BYTES..] == *b"-";
         let part = match (family, item_in(suffix)) {
             (Family::Account, _) => Part::Account,
             (Family::Credential, _) => {
                 (wanted.credentials && suffix.is_empty()).then_some(Part::Credentials)?
             }
-            (_, Some(place)) if place.collection == TAKEN_ITEMS => Part::Take,
+            (_, Some(place)) if place.collection == TAKEN_ITEMS => Part::Take(None),
+            (_, Some(place))
+                if is_realm
+                    && !wanted.of_realm.contains(&place)
+                    && !wanted.of_realm.contains(&ItemPlace::new(&place.collection, "")) =>
+            {
+                return None;
+            }
             (_, Some(place)) if wanted.collections.contains(&place.collection) => Part::Item(place.into()),
             _ if RowKind::Inventory.has_key(key) => {
                 (!wanted.collections.is_empty()).then_some(Part::Inventory)?
             }
-            _ => wanted.uses.then_some(Part::Use)?,
+            _ => (wanted.uses && !is_realm).then_some(Part::Use)?,
         };
         Some((name, part))
     }
 
-    fn put(&mut self, name: (Vec<u8>, u64, Part), value: Option<&[u8]>) {
+    fn put(&mut self, mut name: (Vec<u8>, u64, Part), value: Option<&[u8]>) {
         let size = |value: &Option<Bytes>| OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
-        let value = match (&name.2, value) {
-            (Part::Take | Part::Use, None) => return,
-            (Part::Take | Part::Use, _) => None,
+        let value = match (&mut name.2, value) {
+            (Part::Take(_) | Part::Use, None) => return,
+            (Part::Take(_), _) if name.1 == BEFORE => return,
+            (Part::Take(stamp), Some(value)) => {
+                *stamp = envelope::decode(&Bytes::copy_from_slice(value))
+                    .ok()
+                    .map(|row| row.stamp);
+                None
+            }
+            (Part::Use, _) => None,
             _ => value.map(Bytes::copy_from_slice),
         };
         self.bytes += size(&value);

@@ -290,3 +290,37 @@ async fn chains_of_transfers_keep_their_sum_when_the_undo_is_killed() {
     }
     assert_eq!(stage.ends(7, &undo).await.json_with_code(7)["fields"], 0);
 }
+
+#[tokio::test]
+async fn the_realms_items_go_back_with_their_transfers_but_a_used_invitation_stays_used() {
+    let (mut stage, client) = bank("", &["mia"]).await;
+    let before = "collection set pool --owner realm --no-personal-data true --feed true --secret false
+        item add - pool all 500
+        item add - pool seats 3
+        item put - pool motto --json 1";
+    stage.script("", before).await;
+    stage.back_up().await;
+    transact(
+        &client,
+        "job",
+        &[add("-", "pool/all", -30), add("mia", "credit/balance", 30)],
+    )
+    .await;
+    stage.script("--actor job", "item delete - pool motto").await;
+    leaves(&stage, UNDO, &[]).await;
+    let new = json!({ "newAccount": { "accountId": "zoe", "account": { "displayName": "Zoe" } } });
+    transact(&client, "job", &[add("-", "pool/seats", -1), new]).await;
+    let output = stage.ends(7, &format!("{UNDO} --apply")).await;
+    assert!(output.stdout.contains("NOT_UNDONE"), "{}", output.stdout);
+
+    let parent = format!("{}/collections/pool", api::account_name("-"));
+    let items = call!(client, list_items, { "parent": parent }).unwrap().items;
+    let values: Vec<_> = items.into_iter().filter_map(|item| item.value).collect();
+    assert_eq!(
+        values,
+        ["500", "1", "2"].map(|text| v1::item::Value::Json(text.into()))
+    );
+    assert_eq!(balances(&client, &["mia"]).await, [100]);
+    let zoe = call!(client, get_account, { "name": api::account_name("zoe") }).unwrap();
+    assert_eq!(zoe.account.unwrap().state(), v1::AccountState::Active);
+}

@@ -103,7 +103,11 @@ impl<'a> Check<'a> {
             } => {
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
                 self.item_value(step, value, limit);
-                self.expiry(step.path, expiry.of_put(*restored), collection);
+                // An operator may restore an expiry from before the limit was lowered.
+                let ttl_max_ms = collection
+                    .ttl_max_ms()
+                    .filter(|_| restored.is_none() || !matches!(expiry, Expiry::At(_)));
+                self.expiry(step.path, expiry.of_put(*restored), ttl_max_ms);
                 let is_past = restored.is_none_or(|time| time <= self.ctx.now.plus(CLOCK_SKEW_MS_MAX));
                 self.require(is_past, "restored_update_time", "is in the future");
             }
@@ -111,9 +115,9 @@ impl<'a> Check<'a> {
                 if let Some(value) = value {
                     self.item_value(step, value, collection.value_bytes_max);
                 }
-                self.expiry(step.path, *expiry, collection);
+                self.expiry(step.path, *expiry, collection.ttl_max_ms());
             }
-            ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry, collection),
+            ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry, collection.ttl_max_ms()),
             ItemAction::Keep | ItemAction::Delete | ItemAction::Take | ItemAction::Clear => {}
         }
     }
@@ -125,14 +129,14 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn expiry(&mut self, path: StepPath, expiry: Expiry, collection: &Collection) {
+    fn expiry(&mut self, path: StepPath, expiry: Expiry, ttl_max_ms: Option<u64>) {
         let (field, ttl_ms) = match expiry {
             Expiry::Default => return,
             Expiry::After(ms) => ("ttl", ms),
             Expiry::At(time) => ("expire_time", time.minus(self.ctx.now.0 + CALLER_AHEAD_MS).0),
             Expiry::Never => ("expire_time", u64::MAX),
         };
-        if let Some(max) = collection.ttl_max_ms().filter(|max| ttl_ms > *max) {
+        if let Some(max) = ttl_max_ms.filter(|max| ttl_ms > *max) {
             let why = format!(
                 "the items of this collection must expire within {} s; its `ttl_max` can allow more",
                 max as f64 / 1e3

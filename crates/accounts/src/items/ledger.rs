@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    Account, AccountId, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection, Tally,
-    Usage,
+    Account, AccountId, Actor, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection,
+    Tally, Usage,
 };
 
 use super::item_bytes;
@@ -381,18 +381,33 @@ impl<V: View> Draft<'_, V> {
             .map(|name| format!("items.{name}"))
             .collect();
         (!changes.is_empty()).then(|| ChangeEvent {
+            actor: self.actor_for(&id),
             kind: ChangeKind::ItemsChanged,
             account: id,
             revision: self.revision_after(account),
             fields,
             identifier_kinds: Vec::new(),
-            actor: self.request.actor.clone(),
             caller: Some(self.request.caller.clone()),
             request_id: self.request.request_id,
             previous,
             other_account: None,
             items: changes,
         })
+    }
+
+    /// No purge reaches an event of the realm, so it gets no reason that may be about an account.
+    fn actor_for(&self, owner: &AccountId) -> Actor {
+        let mut actor = self.request.actor.clone();
+        if owner.is_realm()
+            && self
+                .request
+                .operation
+                .transaction()
+                .is_some_and(|all| all.parts.len() > 1)
+        {
+            actor.reason.clear();
+        }
+        actor
     }
 
     /// Moves a deadline from the first time to the second.

@@ -59,6 +59,11 @@ pub(crate) fn transact<'a, V: View>(
         progress.rewritten_bytes as usize,
     )?;
     progress.done.revision = draft.inventory(&parties[0].id).revision;
+    let has_feed = |step: &ItemStep| draft.ctx.realm.config.collections[&step.place.collection].feed;
+    progress.done.is_all_announced = parties.iter().any(|party| party.id.is_realm())
+        && transaction
+            .all_steps()
+            .all(|step| step.action == ItemAction::Keep || has_feed(step));
     let creation = parties
         .iter()
         .find_map(|party| Some((party, party.transaction.create.as_deref()?)));
@@ -122,7 +127,7 @@ fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId
         draft.require_items_at_rest(&owner)?;
         let is_visible = !draft.inventory(&owner).is_set_aside
             && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
-        // An undone merge or a corrected clock brings the other keys back, so a delete reaches them.
+        // An undone merge or a corrected clock brings other keys back, so a delete reaches them.
         if is_visible || step.action == ItemAction::Delete {
             return Ok(owner);
         }

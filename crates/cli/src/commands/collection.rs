@@ -67,7 +67,7 @@ pub(crate) struct Set {
     /// with --no-personal-data.
     #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
     ttl_max: Option<Duration>,
-    /// Declares that no item of the realm's collection is about a person, so that none has to expire.
+    /// Declares that no item of the realm's collection is about a person, so none has to expire.
     #[arg(long, value_name = "BOOL")]
     no_personal_data: Option<bool>,
     #[command(flatten)]

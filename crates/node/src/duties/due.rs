@@ -228,7 +228,7 @@ fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -
     Ok(())
 }
 
-/// The requests that carry out a due change, at most `steps`. Empty: its realm or its items are gone.
+/// The requests for a due change, at most `steps`. Empty: its realm or its items are gone.
 fn due_requests(
     view: &Arc<dyn View>,
     ring: &Keyring,

@@ -32,8 +32,8 @@ type Scan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
 #[derive(Default)]
 pub(super) struct Scans(Mutex<BTreeMap<RealmNumber, (u64, Scan)>>);
 
-/// Refuses new rules that change the `unique_keys` or the owner of a declared collection, or that do
-/// not fit the items which a dropped one has left. `realm` is that of the view.
+/// Refuses new rules that change the `unique_keys` or the owner of a declared collection, or that
+/// do not fit the items which a dropped one has left. `realm` is that of the view.
 pub(crate) async fn check(
     writer: &Writer,
     view: Arc<dyn View>,
@@ -45,6 +45,7 @@ pub(crate) async fn check(
         the collection and declare it again once it has no items";
     const LEFT: &str = "needs a collection without items, but a dropped one of this name still has some; \
         choose a new name, or declare it as it was and delete them";
+    const ENDLESS: &str = "cannot be withdrawn while items may be there that never expire; delete them first";
     let refuse =
         |name, field, why| Err(Rejection::Invalid(vec![collection_violation(name, field, why)]).into());
     let own = item::inventory(&*view, realm, &AccountId::realm());
@@ -59,6 +60,13 @@ pub(crate) async fn check(
             Some(before) if before.of_realm.is_some() != of_realm => return refuse(name, "owner", DECLARED),
             Some(before) if before.unique_keys != rules.unique_keys => {
                 return refuse(name, "unique_keys", DECLARED);
+            }
+            Some(before)
+                if has_own
+                    && before.ttl_max_ms().is_none()
+                    && rules.of_realm.is_some_and(|one| !one.no_personal_data) =>
+            {
+                return refuse(name, "no_personal_data", ENDLESS);
             }
             None if has_own && !of_realm => return refuse(name, "owner", LEFT),
             None if rules.unique_keys || of_realm => new.push((name, of_realm)),

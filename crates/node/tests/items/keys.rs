@@ -136,10 +136,6 @@ async fn keys_follow_a_merge_and_its_undoing_even_while_their_collection_is_drop
     api.merge_bob_into_ann().await;
     assert_eq!(found().await, ["ann=1", NONE, NONE]);
     assert_taken(&api, ANN, "aside/k").await;
-    let refusal = api
-        .fails("DeleteItem", json!({ "name": item(ANY, "aside/k") }))
-        .await;
-    assert!(refusal.contains("STATE_FORBIDS"), "{refusal}");
     assert_eq!(
         api.fails("TakeItem", json!({ "name": item(ANY, "aside/k") }))
             .await,
@@ -293,4 +289,66 @@ async fn an_undone_merge_brings_back_no_session_that_was_logged_out_and_a_hold_k
     api.ok("UndoMerge", json!({ "name": BOB })).await;
     assert_eq!(api.look_up(REALM, "aside/k").await, NONE);
     assert_eq!(api.list(BOB, "_held", "").await, ["aside/k/1=1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_key_that_is_set_aside_can_be_deleted_and_a_hold_keeps_its_value() {
+    let (_cluster, api) = world(1).await;
+    api.put(BOB, "aside/k", 1).await;
+    api.put(BOB, "aside/other", 2).await;
+    api.merge_bob_into_ann().await;
+    api.ok(
+        "PlaceLegalHold",
+        json!({ "name": ANN, "caseReference": "case 1" }),
+    )
+    .await;
+    api.ok("DeleteItem", json!({ "name": item(ANY, "aside/k") }))
+        .await;
+    api.put(ANN, "aside/k", 3).await;
+    api.ok("UndoMerge", json!({ "name": BOB })).await;
+    assert_eq!(api.look_up(REALM, "aside/k").await, "ann=3");
+    assert_eq!(api.list(BOB, "aside", "").await, ["other=2"]);
+    assert_eq!(api.list(BOB, "_held", "").await, ["aside/k/1=1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dash_finds_an_existing_key_but_neither_creates_nor_clears() {
+    let (_cluster, api) = world(1).await;
+    let name = item(ANY, "keys/k");
+    let add = json!({ "name": name, "delta": 2 });
+    assert_eq!(api.fails("IncrementItem", add.clone()).await, NONE);
+    assert_eq!(api.get(ANY, "keys/k").await, NONE);
+    api.put(ANN, "keys/k", 1).await;
+    assert_eq!(api.ok("IncrementItem", add).await["account"], ANN);
+    let found = api
+        .ok("BatchGetItems", json!({ "parent": REALM, "names": [name] }))
+        .await;
+    assert_eq!(found["items"][0]["name"], item(ANN, "keys/k"));
+    let writes = json!([{ "collection": "keys", "key": "k", "take": true }]);
+    for (verb, request, field) in [
+        ("PutItem", json!({ "name": name, "json": "0" }), "name"),
+        ("GetItem", json!({ "name": item(ANY, "notes/k") }), "name"),
+        (
+            "DeleteCollection",
+            json!({ "name": format!("{ANY}/collections/keys") }),
+            "name",
+        ),
+        (
+            "DeleteItem",
+            json!({ "name": name, "allowMissing": true }),
+            "allow_missing",
+        ),
+        (
+            "Transact",
+            json!({ "name": ANY, "writes": writes }),
+            "writes[0].collection",
+        ),
+    ] {
+        assert_eq!(
+            api.fails(verb, request).await,
+            format!("INVALID_FIELD {field}"),
+            "{verb}"
+        );
+    }
+    assert_eq!(api.get(ANY, "keys/k").await, "3");
 }

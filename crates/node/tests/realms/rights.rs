@@ -193,3 +193,24 @@ async fn a_login_with_a_session_needs_the_role_of_its_collection_even_to_count()
     shop.ok("CompleteLogin", login("LOGIN_RESULT_SUCCESS", "open"))
         .await;
 }
+
+#[tokio::test]
+async fn a_transaction_is_no_way_around_the_roles_for_new_accounts_and_the_realms_items() {
+    let (_secured, [ops, shop, ..]) = with_roles().await;
+    let support = json!([{ "caller": "shop", "realm": SHOP, "roles": ["ROLE_SUPPORT"] }]);
+    set_access(&ops, json!({ "realmRules": support })).await;
+    let rules =
+        json!({ "owner": "COLLECTION_OWNER_REALM", "ttlMax": "600s", "writeRoles": ["ROLE_SUPPORT"] });
+    ops.set_rule(SHOP, "collections", json!({ "codes": rules })).await;
+    let own = format!("{SHOP}/accounts/-");
+    shop.put(&own, "codes/k", 1).await;
+    assert_eq!(shop.get(&own, "codes/k").await, "ROLE_MISSING");
+    let take = json!([{ "collection": "codes", "key": "k", "take": true }]);
+    for part in [
+        json!({ "newAccount": {} }),
+        json!({ "name": own, "writes": take }),
+    ] {
+        let request = json!({ "parent": SHOP, "parts": [part] });
+        assert_eq!(shop.fails("Transact", request).await, "ROLE_MISSING");
+    }
+}

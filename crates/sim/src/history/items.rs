@@ -15,6 +15,9 @@ pub const CREDIT_MIN: i64 = -100;
 /// One of the accounts of a pair: 0 for the survivor of merges, 1 for the other.
 pub type Side = usize;
 
+/// The side of the items that the realm has for a pair.
+pub const NO_ACCOUNT: Side = 2;
+
 /// The collections, in the order of their names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Collection {
@@ -30,6 +33,8 @@ pub enum Collection {
     Reserved,
     /// It has unique keys, and a merge moves its items.
     Unique,
+    /// The realm owns it.
+    Unowned,
     /// No collection, but the account's display name. A transaction can change that, too.
     DisplayName,
 }
@@ -48,7 +53,7 @@ pub struct Place(pub Side, pub Collection, pub usize);
 impl Place {
     /// The item with the same key in the other account.
     pub fn twin(self) -> Place {
-        Place(1 - self.0, self.1, self.2)
+        Place(self.0 ^ 1, self.1, self.2)
     }
 }
 
@@ -98,13 +103,17 @@ pub enum ItemCall {
     Take(Place),
     /// IncrementItem, with its delta and the lifetime of a new counter in milliseconds.
     Increment(Place, i64, Option<u64>),
-    /// UpdateItem, with the new value and the new lifetime in milliseconds.
+    /// UpdateItem, with the new value and the new lifetime in milliseconds. Without both, it
+    /// removes the expiry.
     Update(Place, Option<String>, Option<u64>),
-    /// A take or an update that names no account. The side of its place has no meaning.
+    /// A take, an update or an increment by a unique key. The side of its place has no meaning.
     ByKey(Box<ItemCall>),
     /// Transact with two parts. This side sends this much credit to the other. The writes are of
     /// both accounts, and the answer has the sender's counter first.
     Transfer(Side, i64, Vec<(Place, Option<String>)>),
+    /// Transact with two parts. It takes the realm's item, if that has the value when one is given.
+    /// It also puts an item of an active account. The answer has only the value that was taken.
+    Redeem(Place, Option<String>, (Place, String)),
     /// Places a legal hold, or lifts it.
     Hold(Side, bool),
     /// PurgeAccount.

@@ -155,9 +155,9 @@ struct Pair {
     /// The survivor's items that go back if the merge is undone.
     moved: BTreeSet<Place>,
     /// Why the items of each account cannot be used.
-    closed: [Option<&'static str>; 2],
-    /// The last etag that each account has given. Etags only grow.
-    etags: [u64; 2],
+    closed: [Option<&'static str>; 3],
+    /// The last etag that each side has given. Etags only grow.
+    etags: [u64; 3],
     /// The survivor got a key that was set aside, which only the end of the merge allows.
     is_merge_final: bool,
     clock_ms: u64,
@@ -234,8 +234,8 @@ impl Pair {
             _ => None,
         };
         let taken = |place: Place| {
-            let keeps_it = self.closed[place.twin().0].is_none_or(|why| why == MERGED && !guess);
-            (place.1.is_unique() && keeps_it && self.items.contains_key(&place.twin()))
+            let keeps_it = || self.closed[place.twin().0].is_none_or(|why| why == MERGED && !guess);
+            (place.1.is_unique() && keeps_it() && self.items.contains_key(&place.twin()))
                 .then_some("ITEM_KEY_UNAVAILABLE")
         };
         match call {
@@ -246,7 +246,16 @@ impl Pair {
                     .or_else(|| writes.conditions.iter().find_map(unmet))
                     .or_else(|| puts.find_map(|(place, _)| taken(*place)))
             }
-            ItemCall::ByKey(call) => self.with_owner(call).is_none().then_some("ITEM_NOT_FOUND"),
+            ItemCall::ByKey(call) => self
+                .with_owner(call)
+                .map_or(Some("ITEM_NOT_FOUND"), |call| self.refusal(&call, guess)),
+            ItemCall::Redeem(place, value, put) => self.closed[put.0.0].or(match self.items.get(place) {
+                None => Some("ITEM_NOT_FOUND"),
+                Some(item) => value
+                    .as_ref()
+                    .filter(|value| **value != item.value)
+                    .map(|_| "ITEM_VALUE_MISMATCH"),
+            }),
             ItemCall::Transfer(from, amount, _) => {
                 let lacks = self.counter(Place(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
                 self.closed[*from]
@@ -261,16 +270,17 @@ impl Pair {
                 .or(self.counter(*place).is_none().then_some("ITEM_NOT_A_COUNTER")),
             ItemCall::Clear(side, _) | ItemCall::Hold(side, _) | ItemCall::Purge(side) => self.closed[*side],
             ItemCall::Merge => self.closed[0].or(self.closed[1]),
-            ItemCall::Undo => {
-                (self.closed != [None, Some(MERGED)] || self.is_merge_final).then_some("MERGE_FORBIDDEN")
-            }
+            ItemCall::Undo => (self.closed != [None, Some(MERGED), None] || self.is_merge_final)
+                .then_some("MERGE_FORBIDDEN"),
         }
     }
 
     /// A call by key as one for the account that has the key.
     fn with_owner(&self, call: &ItemCall) -> Option<ItemCall> {
         let mut call = call.clone();
-        let (ItemCall::Take(place) | ItemCall::Update(place, ..)) = &mut call else {
+        let (ItemCall::Take(place) | ItemCall::Update(place, ..) | ItemCall::Increment(place, ..)) =
+            &mut call
+        else {
             return None;
         };
         let is_found = |place: &Place| self.closed[place.0].is_none() && self.items.contains_key(place);
@@ -290,7 +300,7 @@ impl Pair {
     fn insert(&mut self, place: Place, item: ItemView) -> Option<ItemView> {
         if place.1.is_unique() && self.closed[1] == Some(MERGED) && self.items.contains_key(&place.twin()) {
             self.is_merge_final = true;
-            self.items.retain(|place, _| place.0 == 0);
+            self.items.retain(|place, _| place.0 != 1);
         }
         self.items.insert(place, item)
     }
@@ -324,7 +334,7 @@ impl Pair {
             (ItemCall::Update(place, value, ttl_ms), ItemAnswer::Written(etag, expire_ms)) => {
                 self.give_etag(place.0, *etag)?;
                 let old = self.items.get(place)?;
-                require(ttl_ms.is_some() || old.expire_ms == *expire_ms)?;
+                require(ttl_ms.is_some() || old.expire_ms.filter(|_| value.is_some()) == *expire_ms)?;
                 let value = value.clone().unwrap_or_else(|| old.value.clone());
                 self.write(&[(*place, Some(value))], Some(*etag), *expire_ms);
             }
@@ -337,6 +347,10 @@ impl Pair {
                 self.add(*to, *amount, None, received)?;
                 // Only the receiver gets values.
                 self.write(values, received.etag, None);
+            }
+            (ItemCall::Redeem(place, _, put), ItemAnswer::Items(found)) => {
+                require(self.items.remove(place)?.value == found.first()?.1.value)?;
+                self.write(&[(put.0, Some(put.1.clone()))], None, None);
             }
             (ItemCall::Hold(..), _) => {}
             (ItemCall::Purge(side), _) => self.closed[*side] = Some(PURGED),

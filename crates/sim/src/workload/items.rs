@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use holdfast_client::CallOptions;
 use tokio::time::{Instant, sleep};
 
-use self::calls::{BRIEF_MS, COLLECTIONS, KEYS, Pair, UNIQUE, keys, places};
+use self::calls::{BRIEF_MS, COLLECTIONS, KEYS, Pair, UNIQUE, all_places, keys, places};
 pub(super) use self::realms::declare;
 use super::Recorder;
 use super::dice::Dice;
@@ -23,7 +23,9 @@ use super::repeats::Late;
 use super::request::{REALM, request_id};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
-use crate::history::{Collection, Expected, ItemAnswer, ItemCall, ItemEvent, Place, Side, Writes};
+use crate::history::{
+    Collection, Expected, ItemAnswer, ItemCall, ItemEvent, NO_ACCOUNT, Place, Side, Writes,
+};
 
 /// Separates the random choices of these clients from those of the others.
 const CHOICES: u64 = 600;
@@ -53,6 +55,7 @@ pub(super) fn run(
             recorder: recorder.clone(),
             dice: Dice::new(configuration.seed, CHOICES + whose),
             etags: BTreeMap::new(),
+            codes: BTreeMap::new(),
             until,
         });
     let cluster = Arc::clone(cluster);
@@ -85,7 +88,7 @@ pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
                 },
                 now(),
             );
-            let all: Vec<Place> = places(0).chain(places(1)).collect();
+            let all: Vec<Place> = all_places().collect();
             match Box::pin(pair.batch_get(&all)).await {
                 Ok(answer) => note(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
                 Err(error) => own.violation(format!("the items of pair {number} cannot be read: {error}")),
@@ -125,6 +128,8 @@ struct Service {
     dice: Dice,
     /// The etags as this client last saw them. They may be out of date.
     etags: BTreeMap<Place, u64>,
+    /// What it last put into the realm's items.
+    codes: BTreeMap<Place, String>,
     until: Instant,
 }
 
@@ -150,7 +155,12 @@ impl Service {
         for step in 0..STEPS {
             (Instant::now() < self.until).then_some(())?;
             let side = self.dice.below(2) as Side;
-            match self.dice.below(20) {
+            match self.dice.below(25) {
+                20 => Box::pin(self.read_of_realm()).await,
+                21.. => {
+                    let call = self.change_of_realm(side);
+                    Box::pin(self.change(&[call])).await?;
+                }
                 0..=6 => Box::pin(self.read(side)).await,
                 7 => {
                     let batch = [side, 0].map(|side| self.transaction(side));
@@ -196,10 +206,10 @@ impl Service {
             41..=43 => self.update(place),
             44..=47 => {
                 let place = self.place(0, &UNIQUE);
-                let call = if self.dice.percent(50) {
-                    ItemCall::Take(place)
-                } else {
-                    self.update(place)
+                let call = match self.dice.below(5) {
+                    0 | 1 => ItemCall::Take(place),
+                    2 => ItemCall::Increment(place, 1, None),
+                    _ => self.update(place),
                 };
                 ItemCall::ByKey(Box::new(call))
             }
@@ -207,9 +217,43 @@ impl Service {
         }
     }
 
+    /// No call deletes the whole collection, because all pairs share it.
+    fn change_of_realm(&mut self, side: Side) -> ItemCall {
+        let place = self.place(NO_ACCOUNT, &[Collection::Unowned]);
+        match self.dice.below(10) {
+            0..=3 => {
+                let (value, ttl_ms) = (self.value(), self.ttl_ms(place));
+                self.codes.insert(place, value.clone());
+                ItemCall::Put(Writes {
+                    conditions: self.condition(place).into_iter().collect(),
+                    values: vec![(place, Some(value))],
+                    ttl_ms,
+                })
+            }
+            4 => ItemCall::Take(place),
+            5 | 6 => ItemCall::Increment(place, self.dice.between(1, 1_000) as i64, self.ttl_ms(place)),
+            7 => self.update(place),
+            _ => ItemCall::Redeem(
+                place,
+                self.codes.remove(&place),
+                (self.place(side, &[Collection::Aside]), self.value()),
+            ),
+        }
+    }
+
+    async fn read_of_realm(&mut self) {
+        let (invoked, place) = (now(), self.place(NO_ACCOUNT, &[Collection::Unowned]));
+        let answer = calls::known(self.pair.get(place).await);
+        self.note_read(invoked, ItemCall::Read(None, vec![place]), answer);
+        self.list(place).await;
+    }
+
     fn update(&mut self, place: Place) -> ItemCall {
         let ttl_ms = self.ttl_ms(place);
-        let value = (ttl_ms.is_none() || self.dice.percent(30)).then(|| self.value());
+        let value = self
+            .dice
+            .percent(if ttl_ms.is_none() { 80 } else { 30 })
+            .then(|| self.value());
         ItemCall::Update(place, value, ttl_ms)
     }
 
@@ -323,7 +367,7 @@ impl Service {
                 self.pair.get(place).await,
             ),
             4..=6 => {
-                let all: Vec<Place> = places(side).chain(places(1 - side)).collect();
+                let all: Vec<Place> = all_places().collect();
                 (ItemCall::Read(None, all.clone()), self.pair.batch_get(&all).await)
             }
             7 => {
@@ -347,17 +391,28 @@ impl Service {
 
     /// Lists the place's collection or all of them. Each page is a read of the keys that it spans.
     async fn list(&mut self, Place(side, collection, _): Place) {
-        let collection = self.dice.percent(60).then_some(collection);
-        // A list of all collections has no prefix.
-        let has_prefix = self.dice.percent(30) && collection.is_some();
+        let collection = (side == NO_ACCOUNT || self.dice.percent(60)).then_some(collection);
+        // A list of all collections has no prefix, no range and one order.
+        let [has_prefix, has_start, descending] =
+            [30; 3].map(|percent| self.dice.percent(percent) && collection.is_some());
+        let start = if has_start { KEYS[1] } else { "" };
         let prefix = if has_prefix { KEYS[0] } else { "" };
-        let is_wanted =
-            |place: &Place| collection.is_none_or(|one| one == place.1) && KEYS[place.2].starts_with(prefix);
+        let is_wanted = |place: &Place| {
+            collection.is_none_or(|one| one == place.1)
+                && KEYS[place.2].starts_with(prefix)
+                && KEYS[place.2] >= start
+        };
         let mut rest: Vec<Place> = places(side).filter(is_wanted).collect();
+        if descending {
+            rest.reverse();
+        }
         let (size, mut token) = (self.dice.between(1, 4) as usize, String::new());
         loop {
             let invoked = now();
-            let page = self.pair.page((side, collection, prefix), size, &mut token).await;
+            let page = self
+                .pair
+                .page((side, collection, prefix), (start, descending), size, &mut token)
+                .await;
             let answer = calls::known(page);
             let last = match &answer {
                 Some(ItemAnswer::Items(items)) if !token.is_empty() => match items.get(size - 1) {
@@ -368,7 +423,9 @@ impl Service {
                 _ => None,
             };
             let spanned = rest
-                .extract_if(.., |place| last.is_none_or(|last| *place <= last))
+                .extract_if(.., |place| {
+                    last.is_none_or(|last| *place == last || (*place > last) == descending)
+                })
                 .collect();
             self.note_read(invoked, ItemCall::Read(Some(side), spanned), answer);
             if last.is_none() {

@@ -1,4 +1,4 @@
-//! The index of the realm's items by their expiry, beside those items. Key: that of the account `-`,
+//! The index of the realm's items by expiry, beside those items. Key: that of the account `-`,
 //! `/e`, the stamp (8 bytes), the collection, `/` and the item's key.
 
 use std::ops::Bound;

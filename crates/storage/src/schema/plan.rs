@@ -214,7 +214,7 @@ mod tests {
             rights: Default::default(),
             growth: Default::default(),
             protective_bytes: 0,
-            taken: None,
+            taken: Vec::new(),
             valid_until: None,
             erasures: Default::default(),
         }

@@ -65,6 +65,7 @@ pub fn encode(record: &RequestRecord) -> Bytes {
                 item_revision: items.revision,
                 expire_time_ms: items.expire_time.map(|time| time.0),
                 number: items.number,
+                is_all_announced: items.is_all_announced,
                 counters: items.counters.clone(),
                 parts: items
                     .parts
@@ -109,6 +110,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
                     revision: done.item_revision,
                     expire_time: done.expire_time_ms.map(Millis),
                     number: done.number,
+                    is_all_announced: done.is_all_announced,
                     counters: done.counters,
                     parts: done
                         .parts

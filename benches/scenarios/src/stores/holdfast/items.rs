@@ -9,7 +9,7 @@ use holdfast_client::{CallOptions, Client, Gather, v1};
 
 use super::{CALL_LIMIT, client};
 use crate::cluster::Site;
-use crate::items::{COLLECTION, CREDIT, Call, Driver, KEYED};
+use crate::items::{COLLECTION, CREDIT, Call, Driver, KEYED, LIMITS};
 use crate::task::block_on;
 
 /// The realm of all loads.
@@ -124,6 +124,46 @@ impl Driver for Clients {
         done.map(drop).map_err(failure)
     }
 
+    async fn count(
+        &self,
+        call: Call<'_>,
+        (collection, _): (&str, u32),
+        keys: Vec<String>,
+    ) -> Result<(), Failure> {
+        let (client, name) = (self.client_for(call), format!("{REALM}/accounts/-"));
+        if let [key] = &keys[..] {
+            let request = v1::IncrementItemRequest {
+                name: format!("{name}/collections/{collection}/items/{key}"),
+                delta: 1,
+                ..Default::default()
+            };
+            return client
+                .increment_item(request, &self.options)
+                .await
+                .map(drop)
+                .map_err(failure);
+        }
+        let write = |key| v1::ItemWrite {
+            collection: collection.to_owned(),
+            key,
+            change: Some(v1::item_write::Change::Increment(v1::ItemIncrement {
+                delta: 1,
+                ..Default::default()
+            })),
+            ..Default::default()
+        };
+        let request = v1::TransactRequest {
+            name,
+            writes: keys.into_iter().map(write).collect(),
+            ..Default::default()
+        };
+        client
+            .transact(request, &self.options)
+            .await
+            .map(drop)
+            .map_err(failure)
+    }
+
     async fn put(&self, call: Call<'_>, mut items: Vec<(String, Vec<u8>)>) -> Result<(), Failure> {
         let (client, gather) = self.of(call.client);
         if let ([(key, value)], false) = (items.as_mut_slice(), call.is_gathered) {
@@ -173,10 +213,18 @@ pub(super) fn declare_collection(site: &Site) -> Result<()> {
         (KEYED, keyed),
         (CREDIT, v1::Collection::default()),
     ];
-    let config = v1::RealmConfig {
+    let mut config = v1::RealmConfig {
         collections: all.map(|(name, rules)| (name.to_owned(), rules)).into(),
         ..Default::default()
     };
+    for (name, seconds) in LIMITS {
+        let rules = v1::Collection {
+            owner: v1::CollectionOwner::Realm.into(),
+            default_ttl: Some(Duration::from_secs(seconds.into()).try_into()?),
+            ..Default::default()
+        };
+        config.collections.insert(name.to_owned(), rules);
+    }
     set_rule(site, "config.collections", config)
 }
 

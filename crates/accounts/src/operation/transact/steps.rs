@@ -4,7 +4,7 @@ use std::mem::discriminant;
 use std::ops::RangeInclusive;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Stamp};
+use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Stamp};
 
 use crate::draft::{Draft, Stop};
 use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
@@ -66,7 +66,7 @@ pub(super) fn act<V: View>(
         ItemAction::Update { value, expiry } => {
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             let end = match expiry {
-                Expiry::Default => End::kept(&old),
+                Expiry::Default => End::kept(draft, &key.place, &old),
                 _ => End::of(draft, &key.place, *expiry),
             };
             done.expire_time = end.time;
@@ -87,7 +87,8 @@ pub(super) fn act<V: View>(
             if step.path != StepPath::Alone {
                 done.counters.push(done.number);
             }
-            let end = old.map_or_else(|| End::of(draft, &key.place, *expiry), |old| End::kept(&old));
+            let kept = old.map(|old| End::kept(draft, &key.place, &old));
+            let end = kept.unwrap_or_else(|| End::of(draft, &key.place, *expiry));
             done.expire_time = end.time;
             put(draft, key, ItemValue::Json(done.number.to_string()), end, None)?;
         }
@@ -182,7 +183,14 @@ impl End {
         }
     }
 
-    fn kept(item: &Item) -> Self {
+    /// An item may be older than the longest lifetime of its collection. Its new value is not.
+    fn kept<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
+        let rules = draft.ctx.realm.config.collections.get(&place.collection);
+        if let Some(ms) = rules.and_then(Collection::ttl_max_ms)
+            && item.expire_time.is_none_or(|time| time > draft.ctx.now.plus(ms))
+        {
+            return End::of(draft, place, Expiry::After(ms));
+        }
         End {
             time: item.expire_time,
             counted_from: item.counted_from,
@@ -258,9 +266,18 @@ pub(super) fn check_limits<V: View>(
     if let ItemAction::Put {
         value,
         restored: Some(_),
-        ..
+        expiry,
     } = &step.action
     {
+        if let (Expiry::At(time), Some(limit)) = (expiry, rules.ttl_max_ms())
+            && *time > draft.ctx.now.plus(limit)
+        {
+            draft.need(Right::Exceed {
+                what: "ttl_ms",
+                limit,
+                actual: time.0 - draft.ctx.now.0,
+            });
+        }
         let (limit, actual) = (u64::from(rules.value_bytes_max), value.as_bytes().len() as u64);
         if actual > limit {
             draft.need(Right::Exceed {

@@ -3,7 +3,8 @@
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemView, Place, Side, Writes,
+    CREDIT_MIN, Collection, Expected, ITEM_ACCOUNTS, ItemAnswer, ItemCall, ItemView, NO_ACCOUNT, Place, Side,
+    Writes,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -24,7 +25,8 @@ pub(super) const BRIEF_MS: u64 = 2_500;
 /// The case of every legal hold.
 const CASE: &str = "case 1";
 /// The refusals that no retry changes. The judge accepts none of the last four for items.
-const FINAL: [&str; 15] = [
+const FINAL: [&str; 16] = [
+    "ITEM_VALUE_MISMATCH",
     "ITEM_KEY_UNAVAILABLE",
     "COUNTER_OUT_OF_BOUNDS",
     "ITEM_NOT_FOUND",
@@ -42,12 +44,20 @@ const FINAL: [&str; 15] = [
     "ROLE_MISSING",
 ];
 
-/// All items that an account can have, in order.
+/// All items that a side can have, in order.
 pub(super) fn places(side: Side) -> impl DoubleEndedIterator<Item = Place> {
-    let mut all = [&COLLECTIONS[..], &[Collection::Credit]].concat();
+    let mut all = match side {
+        NO_ACCOUNT => vec![Collection::Unowned],
+        _ => [&COLLECTIONS[..], &[Collection::Credit]].concat(),
+    };
     all.sort();
     all.into_iter()
         .flat_map(move |collection| (0..keys(collection)).map(move |key| Place(side, collection, key)))
+}
+
+/// All items of a pair.
+pub(super) fn all_places() -> impl Iterator<Item = Place> {
+    (0..=NO_ACCOUNT).flat_map(places)
 }
 
 /// How many of [`KEYS`] a collection uses.
@@ -84,7 +94,10 @@ pub(super) struct Pair {
 
 impl Pair {
     fn id(&self, side: Side) -> String {
-        format!("{ITEM_ACCOUNTS}{}-{side}", self.number)
+        match side {
+            NO_ACCOUNT => "-".into(),
+            _ => format!("{ITEM_ACCOUNTS}{}-{side}", self.number),
+        }
     }
 
     fn account(&self, side: Side) -> String {
@@ -137,6 +150,17 @@ impl Pair {
             }),
             ..Default::default()
         };
+        if side == 1 {
+            let new_account = Some(v1::NewAccount {
+                account_id: request.account_id,
+                account: request.account,
+            });
+            let parts = vec![v1::TransactionPart {
+                new_account,
+                ..Default::default()
+            }];
+            return self.with_parts(parts, String::new()).await.map(drop);
+        }
         Box::pin(self.client.create_account(request, &self.options))
             .await
             .map(drop)
@@ -166,23 +190,22 @@ impl Pair {
         ))
     }
 
-    /// Reads a page of the items with a prefix, and advances the token.
+    /// Reads a page of the items with a prefix from a key on, and advances the token.
     pub(super) async fn page(
         &self,
         (side, collection, prefix): (Side, Option<Collection>, &str),
+        (start, descending): (&str, bool),
         size: usize,
         token: &mut String,
     ) -> Result<ItemAnswer, ClientError> {
         let request = v1::ListItemsRequest {
             parent: self.collection(side, collection),
-            prefix: if prefix.is_empty() {
-                String::new()
-            } else {
-                self.key(prefix)
-            },
+            prefix: collection.map(|_| self.key(prefix)).unwrap_or_default(),
+            start_key: collection.map(|_| self.key(start)).unwrap_or_default(),
+            descending,
             page_size: size as i32,
             page_token: std::mem::take(token),
-            consistency: None,
+            ..Default::default()
         };
         let page = Box::pin(self.client.list_items(request, &self.options)).await?;
         *token = page.next_page_token;
@@ -216,9 +239,7 @@ impl Pair {
 
     fn found(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
         let view = |item: v1::Item| {
-            let place = places(0)
-                .chain(places(1))
-                .find(|place| self.item(*place) == item.name)?;
+            let place = all_places().find(|place| self.item(*place) == item.name)?;
             let value = match item.value? {
                 v1::item::Value::Data(data) => String::from_utf8(data.to_vec()).ok()?,
                 v1::item::Value::Json(text) => text,
@@ -304,14 +325,17 @@ impl Pair {
                 self.found(None)
             }
             ItemCall::Take(_) | ItemCall::Update(..) => {
-                Box::pin(self.take_or_update(call, false, request_id)).await?
+                Box::pin(self.change_existing(call, false, request_id)).await?
             }
-            ItemCall::ByKey(call) => Box::pin(self.take_or_update(call, true, request_id)).await?,
+            ItemCall::ByKey(call) => Box::pin(self.change_existing(call, true, request_id)).await?,
             ItemCall::Transfer(from, amount, values) => {
                 Box::pin(self.transfer(*from, *amount, values, request_id)).await?
             }
             ItemCall::Increment(place, delta, ttl_ms) => {
-                Box::pin(self.increment(*place, *delta, *ttl_ms, request_id)).await?
+                Box::pin(self.increment(self.item(*place), *delta, *ttl_ms, request_id)).await?
+            }
+            ItemCall::Redeem(place, value, put) => {
+                Box::pin(self.redeem(*place, value.clone(), put.clone(), request_id)).await?
             }
             other => {
                 Box::pin(self.change_account(other, request_id)).await?;
@@ -320,7 +344,7 @@ impl Pair {
         })
     }
 
-    async fn take_or_update(
+    async fn change_existing(
         &self,
         call: &ItemCall,
         by_key: bool,
@@ -330,6 +354,9 @@ impl Pair {
             true => self.item(place).replacen(&self.id(place.0), "-", 1),
             false => self.item(place),
         };
+        if let ItemCall::Increment(place, delta, ttl_ms) = call {
+            return Box::pin(self.increment(name(*place), *delta, *ttl_ms, request_id)).await;
+        }
         let ItemCall::Update(place, value, ttl_ms) = call else {
             let request = v1::TakeItemRequest {
                 name: name(call.takes()[0]),
@@ -342,11 +369,64 @@ impl Pair {
             name: name(*place),
             value: value.clone().map(v1::update_item_request::Value::Json),
             ttl: ttl_ms.map(duration),
+            remove_expiry: value.is_none() && ttl_ms.is_none(),
             request_id,
             ..Default::default()
         };
         let updated = self.client.update_item(request, &self.options).await?;
         Ok(written(&updated.etag, updated.expire_time.as_ref().map(millis)))
+    }
+
+    async fn with_parts(
+        &self,
+        parts: Vec<v1::TransactionPart>,
+        request_id: String,
+    ) -> Result<v1::TransactResponse, ClientError> {
+        let request = v1::TransactRequest {
+            parent: self.realm.clone(),
+            parts,
+            request_id,
+            ..Default::default()
+        };
+        Box::pin(self.client.transact(request, &self.options)).await
+    }
+
+    async fn redeem(
+        &self,
+        place: Place,
+        value: Option<String>,
+        put: (Place, String),
+        request_id: String,
+    ) -> Result<ItemAnswer, ClientError> {
+        use v1::item_condition::Expected::{AccountActive, Data};
+        let [mut giver, mut taker] = [(place, None), (put.0, Some(put.1))].map(|write| {
+            let writes = Writes {
+                conditions: Vec::new(),
+                values: vec![write],
+                ttl_ms: None,
+            };
+            let v1::TransactRequest { name, writes, .. } = self.transaction(&writes, String::new());
+            v1::TransactionPart {
+                name,
+                writes,
+                ..Default::default()
+            }
+        });
+        giver.writes[0].change = Some(v1::item_write::Change::Take(true));
+        giver.conditions.extend(value.map(|value| v1::ItemCondition {
+            collection: collection_id(place.1),
+            key: self.key(KEYS[place.2]),
+            expected: Some(Data(value.into_bytes().into())),
+        }));
+        taker.conditions.push(v1::ItemCondition {
+            expected: Some(AccountActive(true)),
+            ..Default::default()
+        });
+        let taken = self.with_parts(vec![taker, giver], request_id).await?.taken;
+        Ok(self.found(taken.into_iter().map(|item| v1::Item {
+            etag: "0".into(),
+            ..item
+        })))
     }
 
     async fn transfer(
@@ -380,13 +460,8 @@ impl Pair {
                 ..Default::default()
             }
         };
-        let request = v1::TransactRequest {
-            parent: self.realm.clone(),
-            parts: vec![part(counters[0], -amount), part(counters[1], amount)],
-            request_id,
-            ..Default::default()
-        };
-        let done = self.client.transact(request, &self.options).await?;
+        let parts = vec![part(counters[0], -amount), part(counters[1], amount)];
+        let done = self.with_parts(parts, request_id).await?;
         let views = done.counters.iter().zip(&done.parts).map(|(sum, part)| ItemView {
             value: sum.to_string(),
             etag: part.item_etag.parse().ok(),
@@ -410,28 +485,31 @@ impl Pair {
         Ok(written(&put.etag, put.expire_time.as_ref().map(millis)))
     }
 
-    async fn increment(
+    pub(super) async fn increment(
         &self,
-        place: Place,
+        name: String,
         delta: i64,
         ttl_ms: Option<u64>,
         request_id: String,
     ) -> Result<ItemAnswer, ClientError> {
-        let (name, ttl) = (self.item(place), ttl(ttl_ms));
         let request = v1::IncrementItemRequest {
-            name,
+            name: name.clone(),
             delta,
-            ttl,
+            ttl: ttl(ttl_ms),
             request_id,
             ..Default::default()
         };
         let counter = self.client.increment_item(request, &self.options).await?;
-        let counter = ItemView {
-            value: counter.value.to_string(),
-            etag: counter.etag.parse().ok(),
-            expire_ms: counter.expire_time.as_ref().map(millis),
-        };
-        Ok(ItemAnswer::Items(vec![(place, counter)]))
+        Ok(self.found([v1::Item {
+            name: match counter.account.as_str() {
+                "" => name,
+                found => name.replacen(&self.account(NO_ACCOUNT), found, 1),
+            },
+            value: Some(v1::item::Value::Json(counter.value.to_string())),
+            etag: counter.etag,
+            update_time: None,
+            expire_time: counter.expire_time,
+        }]))
     }
 
     async fn change_account(&self, call: &ItemCall, request_id: String) -> Result<(), ClientError> {

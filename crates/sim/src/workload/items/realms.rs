@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::calls::{BRIEF_MS, collection_id, places};
 use super::{PAUSE, Service};
 use crate::cluster::{Cluster, OPERATORS};
-use crate::history::Collection;
+use crate::history::{Collection, NO_ACCOUNT, Place};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
 
@@ -32,9 +32,17 @@ pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(
         (Collection::Credit, v1::OnMerge::SetAside, None),
         (Collection::Reserved, v1::OnMerge::SetAside, None),
         (Collection::Unique, v1::OnMerge::Move, None),
+        (Collection::Unowned, v1::OnMerge::Move, None),
     ];
     let collections = collections.map(|(collection, on_merge, ttl_ms)| {
+        let of_realm = collection == Collection::Unowned;
         let rules = v1::Collection {
+            owner: if of_realm {
+                v1::CollectionOwner::Realm.into()
+            } else {
+                0
+            },
+            no_personal_data: of_realm,
             default_ttl: ttl_ms.map(duration),
             feed: collection != Collection::Aside,
             on_merge: on_merge.into(),
@@ -148,6 +156,12 @@ impl Service {
             self.recorder.violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
+        let counter = Place(NO_ACCOUNT, Collection::Unowned, 0);
+        Box::pin(
+            self.pair
+                .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
+        )
+        .await?;
         for place in places(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)
@@ -170,6 +184,7 @@ impl Service {
         let parent = format!("{PASSING}/accounts/-/collections/-");
         let request = v1::ListItemsRequest {
             parent,
+            include_realm_items: true,
             ..Default::default()
         };
         Ok(self

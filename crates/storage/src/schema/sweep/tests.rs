@@ -83,7 +83,7 @@ impl Replica {
             rights: Default::default(),
             growth: Default::default(),
             protective_bytes: 0,
-            taken: None,
+            taken: Vec::new(),
             valid_until: None,
             erasures: Default::default(),
         };

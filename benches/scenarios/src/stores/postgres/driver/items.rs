@@ -35,6 +35,14 @@ const TRANSFER: &str = "WITH moved AS (INSERT INTO counters (account_id, collect
     request AS (INSERT INTO requests (request_id, account_id, version) VALUES ($5, $2, 0)) \
     SELECT value, etag FROM moved";
 
+/// A counter that has expired begins again.
+const COUNT: &str = "WITH counted AS (INSERT INTO limits AS old (collection, key, value, expires) \
+    VALUES ($1, $2, 1, now() + make_interval(secs => $3)) ON CONFLICT (collection, key) DO UPDATE \
+    SET value = CASE WHEN old.expires > now() THEN old.value + 1 ELSE 1 END, \
+    expires = CASE WHEN old.expires > now() THEN old.expires ELSE excluded.expires END, \
+    etag = excluded.etag, updated = excluded.updated RETURNING value) \
+    INSERT INTO requests (request_id, account_id, version) SELECT $4::uuid, '-', value FROM counted RETURNING version";
+
 /// The prepared statements. Their tables exist only in scenarios with items.
 pub(super) struct Statements {
     get: Statement,
@@ -42,6 +50,7 @@ pub(super) struct Statements {
     lookup: Statement,
     keyed_put: Statement,
     transfer: Statement,
+    count: Statement,
 }
 
 impl Connection {
@@ -56,6 +65,7 @@ impl Connection {
                     .prepare(&PUT.replace("INTO items", "INTO keyed_items"))
                     .await?,
                 transfer: client.prepare(TRANSFER).await?,
+                count: client.prepare(COUNT).await?,
             })
         };
         self.items.get_or_try_init(prepare).await
@@ -71,6 +81,15 @@ impl Connection {
         let values: [&(dyn ToSql + Sync); _] = [&CREDIT, &first, &second, &delta, &Uuid::now_v7()];
         let transfer = &self.item_statements().await?.transfer;
         self.client.query(transfer, &values).await.map(drop)
+    }
+
+    async fn count(&self, (collection, seconds): (&str, u32), keys: Vec<String>) -> Result<(), Error> {
+        let count = &self.item_statements().await?.count;
+        for key in keys {
+            let values: [&(dyn ToSql + Sync); _] = [&collection, &key, &f64::from(seconds), &Uuid::now_v7()];
+            self.client.query_one(count, &values).await?;
+        }
+        Ok(())
     }
 
     async fn get_item(&self, call: Call<'_>, key: &str) -> Result<Option<Found>, Error> {
@@ -131,6 +150,15 @@ impl Driver for Postgres {
         borrowed
             .get()?
             .transfer(call.account, to)
+            .await
+            .map_err(|error| failure(&error))
+    }
+
+    async fn count(&self, _: Call<'_>, limit: (&str, u32), keys: Vec<String>) -> Result<(), Failure> {
+        let borrowed = self.pool.borrow().await?;
+        borrowed
+            .get()?
+            .count(limit, keys)
             .await
             .map_err(|error| failure(&error))
     }

@@ -1,0 +1,222 @@
+//! Collections of the realm, and ranges of keys.
+
+use std::time::Duration;
+
+use holdfast_types::RowKind;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{ANN, BOB, REALM, item, rows};
+use crate::common::json::Api;
+use crate::common::{Cluster, eventually, request_id, stored};
+
+pub(super) const OWN: &str = "realms/default/accounts/-";
+const OWNER: &str = "COLLECTION_OWNER_REALM";
+
+fn collections() -> Value {
+    json!({
+        "notes": {},
+        "limits": { "owner": OWNER, "defaultTtl": "10s" },
+        "cards": { "owner": OWNER, "noPersonalData": true, "feed": true },
+        "cards-old": { "owner": OWNER, "ttlMax": "3600s" },
+    })
+}
+
+pub(super) async fn world(nodes: u64) -> (Cluster, Api) {
+    let (cluster, api) = super::world(nodes).await;
+    api.set_rule(REALM, "collections", collections()).await;
+    (cluster, api)
+}
+
+fn stored_rows(cluster: &Cluster) -> [usize; 2] {
+    [RowKind::Item, RowKind::Expiry].map(|kind| rows(cluster, kind))
+}
+
+#[tokio::test(start_paused = true)]
+async fn its_items_take_the_same_calls_and_belong_to_no_account() {
+    let (_cluster, api) = world(3).await;
+    let add = json!({ "name": item(OWN, "limits/ip"), "increment": { "delta": 2, "maximum": 3 } });
+    assert_eq!(api.ok("IncrementItem", add.clone()).await["value"], "2");
+    assert_eq!(api.fails("IncrementItem", add).await, "COUNTER_OUT_OF_BOUNDS");
+    api.put(OWN, "cards/a", 50).await;
+    let take = json!({ "name": item(OWN, "cards/a"), "requestId": request_id() });
+    let taken = api.ok("TakeItem", take.clone()).await;
+    assert_eq!(
+        (&taken["item"]["json"], &taken["accountState"]),
+        (&json!("50"), &Value::Null)
+    );
+    assert_eq!(api.ok("TakeItem", take).await["item"], taken["item"]);
+    assert_eq!(api.get(OWN, "cards/a").await, "ITEM_NOT_FOUND");
+    let history = api
+        .ok("ListAccountChanges", json!({ "name": OWN, "ofItems": true }))
+        .await;
+    assert_eq!(history["changes"][1]["items"][0]["key"], "a");
+
+    for account in [ANN, BOB] {
+        api.put(account, "notes/n", 1).await;
+    }
+    assert_eq!(api.list(OWN, "-", "").await, ["n=1", "n=1"]);
+    assert_eq!(
+        api.list_with(OWN, "-", json!({ "includeRealmItems": true }))
+            .await
+            .len(),
+        3
+    );
+    assert_eq!(api.usage(REALM).await[..2], [2, 3]);
+    assert_eq!(api.get(ANN, "limits/ip").await, "INVALID_FIELD");
+    for (verb, request) in [
+        ("PutItem", json!({ "name": item(ANN, "limits/ip"), "json": "1" })),
+        ("DeleteAccount", json!({ "name": OWN })),
+        ("Transact", json!({ "name": OWN, "removeAttributes": ["plan"] })),
+    ] {
+        assert_eq!(api.fails(verb, request).await, "INVALID_FIELD name", "{verb}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn space_is_free_soon_after_an_expiry_or_a_deletion_however_many_items_stay() {
+    let (cluster, api) = world(1).await;
+    api.fill(OWN, "cards", 3_000).await;
+    api.fill(OWN, "limits", 500).await;
+    api.ok(
+        "PutItem",
+        json!({ "name": item(OWN, "cards/0"), "json": "1", "ttl": "9s" }),
+    )
+    .await;
+    api.ok(
+        "UpdateItem",
+        json!({ "name": item(OWN, "cards/0"), "removeExpiry": true }),
+    )
+    .await;
+    sleep(Duration::from_secs(8)).await;
+    api.ok(
+        "UpdateItem",
+        json!({ "name": item(OWN, "limits/7"), "ttl": "10s" }),
+    )
+    .await;
+    assert_eq!(stored_rows(&cluster), [3_500, 500]);
+    sleep(Duration::from_secs(9)).await;
+    assert_eq!(stored_rows(&cluster), [3_001, 1]);
+    assert_eq!(api.list(OWN, "limits", "").await, ["7=0"]);
+
+    api.fill(OWN, "cards-old", 200).await;
+    for name in ["cards", "cards-old"] {
+        api.ok(
+            "DeleteCollection",
+            json!({ "name": format!("{OWN}/collections/{name}") }),
+        )
+        .await;
+    }
+    api.put(OWN, "cards/1", 5).await;
+    assert_eq!(api.list(OWN, "cards", "").await, ["1=5"]);
+    eventually("one row is left", async || stored_rows(&cluster) == [1, 0]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_item_gets_more_than_the_longest_lifetime() {
+    let (_cluster, api) = world(1).await;
+    let name = item(OWN, "limits/ip");
+    api.put(OWN, "limits/ip", 1).await;
+    let later = api.put(OWN, "cards-old/a", 1).await["expireTime"].clone();
+    for (verb, mut request, field) in [
+        ("PutItem", json!({ "json": "1", "ttl": "11s" }), "ttl"),
+        (
+            "PutItem",
+            json!({ "json": "1", "restoredUpdateTime": "2020-01-01T00:00:00Z" }),
+            "expire_time",
+        ),
+        (
+            "IncrementItem",
+            json!({ "delta": 1, "expireTime": later }),
+            "expire_time",
+        ),
+        ("UpdateItem", json!({ "removeExpiry": true }), "expire_time"),
+    ] {
+        request["name"] = name.clone().into();
+        assert_eq!(api.fails(verb, request).await, format!("INVALID_FIELD {field}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_needs_a_lifetime_or_the_declaration_and_its_owner_never_changes() {
+    let (_cluster, api) = world(1).await;
+    let refuses = async |rules: Value, why: &str| {
+        let error = api.try_rule(REALM, "collections", rules).await.unwrap_err();
+        assert!(error.violations[0].description.contains(why), "{error:?}");
+    };
+    let own = json!({ "owner": OWNER, "ttlMax": "60s" });
+    refuses(json!({ "new": { "owner": OWNER } }), "no purge").await;
+    refuses(json!({ "new": { "ttlMax": "60s" } }), "must be REALM").await;
+    refuses(json!({ "notes": own }), "cannot change").await;
+    refuses(
+        json!({ "cards": { "owner": "COLLECTION_OWNER_ACCOUNT" } }),
+        "cannot change",
+    )
+    .await;
+    api.put(ANN, "notes/a", 1).await;
+    // An earlier program sends a collection back without the fields.
+    api.set_rule(REALM, "collections", json!({ "cards": {} })).await;
+    api.put(OWN, "cards/a", 2).await;
+    refuses(json!({ "cards": own }), "never expire").await;
+    refuses(json!({ "limits": own, "notes": own }), "still has some").await;
+    api.set_rule(REALM, "collections", json!({})).await;
+    refuses(json!({ "cards": {} }), "still has some").await;
+    api.set_rule(REALM, "collections", collections()).await;
+    assert_eq!(api.get(OWN, "cards/a").await, "2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lists_take_a_range_and_go_backwards() {
+    let (_cluster, api) = world(1).await;
+    for (owner, name) in [(OWN, "cards"), (ANN, "notes")] {
+        for key in ["a", "b", "b1", "b2", "c", "é"] {
+            api.put(owner, &format!("{name}/{key}"), 0).await;
+        }
+        for (mut request, keys) in [
+            (json!({}), "a b b1 b2 c é"),
+            (json!({ "startKey": "b", "endKey": "c" }), "b b1 b2"),
+            (json!({ "prefix": "b", "startKey": "b1", "endKey": "z" }), "b1 b2"),
+            (json!({ "prefix": "b", "startKey": "c" }), ""),
+        ] {
+            let mut expected: Vec<_> = keys.split_whitespace().map(|key| format!("{key}=0")).collect();
+            assert_eq!(api.list_with(owner, name, request.clone()).await, expected);
+            request["descending"] = true.into();
+            expected.reverse();
+            assert_eq!(api.list_with(owner, name, request).await, expected);
+        }
+    }
+    assert_eq!(
+        api.list_with(OWN, "notes", json!({ "endKey": "b" })).await,
+        ["a=0"]
+    );
+    let across = json!({ "parent": format!("{OWN}/collections/notes"), "descending": true });
+    assert_eq!(api.fails("ListItems", across).await, "INVALID_FIELD descending");
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_waits_for_the_end_of_an_upgrade() {
+    let mut cluster = stored::of_level(4).await;
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let api = Api::of(&cluster, cluster.follower());
+    let refused = api
+        .try_rule(REALM, "collections", collections())
+        .await
+        .unwrap_err();
+    assert_eq!(refused.reason, "UPGRADE_UNFINISHED");
+    let take = json!([{ "collection": "notes", "key": "k", "take": true }]);
+    for part in [
+        json!({ "newAccount": {} }),
+        json!({ "name": OWN }),
+        json!({ "name": ANN, "writes": take }),
+    ] {
+        let parts = json!([part, { "name": BOB, "removeAttributes": ["plan"] }]);
+        assert_eq!(
+            api.fails("Transact", json!({ "parent": REALM, "parts": parts }))
+                .await,
+            "UPGRADE_UNFINISHED"
+        );
+    }
+}
