@@ -231,6 +231,9 @@ const (
 	// FAILED_PRECONDITION: a counter would be below its `minimum` or above its `maximum`. metadata
 	// `field`, which names the bound, and `index`, the position in `writes`.
 	Reason_REASON_COUNTER_OUT_OF_BOUNDS Reason = 66
+	// FAILED_PRECONDITION: an item has another value than a condition asks for. metadata `field`, and
+	// `index`, the position in `conditions`.
+	Reason_REASON_ITEM_VALUE_MISMATCH Reason = 71
 	// FAILED_PRECONDITION: the realm mirrors another database, so make the change there. For an
 	// import with the mode MIRROR: the realm's `mirror` does not name this caller and generation.
 	Reason_REASON_REALM_MIRRORED Reason = 67
@@ -315,6 +318,7 @@ var (
 		64: "REASON_SECRETS_NOT_LOST",
 		65: "REASON_ITEM_KEY_UNAVAILABLE",
 		66: "REASON_COUNTER_OUT_OF_BOUNDS",
+		71: "REASON_ITEM_VALUE_MISMATCH",
 		67: "REASON_REALM_MIRRORED",
 		68: "REASON_ACCOUNT_DIFFERS",
 		69: "REASON_CALLER_STOPPED",
@@ -388,6 +392,7 @@ var (
 		"REASON_SECRETS_NOT_LOST":              64,
 		"REASON_ITEM_KEY_UNAVAILABLE":          65,
 		"REASON_COUNTER_OUT_OF_BOUNDS":         66,
+		"REASON_ITEM_VALUE_MISMATCH":           71,
 		"REASON_REALM_MIRRORED":                67,
 		"REASON_ACCOUNT_DIFFERS":               68,
 		"REASON_CALLER_STOPPED":                69,
@@ -434,11 +439,12 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 // CREDENTIAL_EXISTS, CREDENTIAL_USED, VERIFICATION_CODE_NOT_FOUND, VERIFICATION_CODE_USED,
 // VERIFICATION_CODE_EXPIRED, RESTRICTION_NOT_FOUND, LEGAL_HOLD_NOT_FOUND, LEGAL_HOLD,
 // MERGE_FORBIDDEN, ITEM_NOT_FOUND, ITEM_EXISTS, ITEM_NOT_A_COUNTER, ITEM_KEY_UNAVAILABLE,
-// COUNTER_OUT_OF_BOUNDS, REALM_MIRRORED. With any other reason the outcome is UNKNOWN.
-// Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
+// COUNTER_OUT_OF_BOUNDS, ITEM_VALUE_MISMATCH, REALM_MIRRORED. With any other reason the outcome is
+// UNKNOWN. Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
 // never will. A caller that has sent the request only once then knows that nothing happened.
 // INVALID_FIELD and REALM_NOT_FOUND are not recorded: a request that is invalid only because of the
-// time or the realm's rules may be valid later.
+// time or the realm's rules may be valid later. The retry of a take also gets ACCOUNT_PURGED if
+// the take had succeeded, and a purge has since deleted all that it had changed.
 //
 // For any other call, this is the outcome of the call.
 type Outcome int32
@@ -558,7 +564,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\xf5\x0f\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\x95\x10\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -627,7 +633,8 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x17REASON_FOUNDING_REFUSED\x10?\x12\x1b\n" +
 	"\x17REASON_SECRETS_NOT_LOST\x10@\x12\x1f\n" +
 	"\x1bREASON_ITEM_KEY_UNAVAILABLE\x10A\x12 \n" +
-	"\x1cREASON_COUNTER_OUT_OF_BOUNDS\x10B\x12\x19\n" +
+	"\x1cREASON_COUNTER_OUT_OF_BOUNDS\x10B\x12\x1e\n" +
+	"\x1aREASON_ITEM_VALUE_MISMATCH\x10G\x12\x19\n" +
 	"\x15REASON_REALM_MIRRORED\x10C\x12\x1a\n" +
 	"\x16REASON_ACCOUNT_DIFFERS\x10D\x12\x19\n" +
 	"\x15REASON_CALLER_STOPPED\x10E\x12\x1b\n" +

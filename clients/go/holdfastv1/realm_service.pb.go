@@ -27,6 +27,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Whose items a collection has.
+type CollectionOwner int32
+
+const (
+	// Not specified.
+	CollectionOwner_COLLECTION_OWNER_UNSPECIFIED CollectionOwner = 0
+	// Each item belongs to an account.
+	CollectionOwner_COLLECTION_OWNER_ACCOUNT CollectionOwner = 1
+	// The items have no account.
+	CollectionOwner_COLLECTION_OWNER_REALM CollectionOwner = 2
+)
+
+// Enum value maps for CollectionOwner.
+var (
+	CollectionOwner_name = map[int32]string{
+		0: "COLLECTION_OWNER_UNSPECIFIED",
+		1: "COLLECTION_OWNER_ACCOUNT",
+		2: "COLLECTION_OWNER_REALM",
+	}
+	CollectionOwner_value = map[string]int32{
+		"COLLECTION_OWNER_UNSPECIFIED": 0,
+		"COLLECTION_OWNER_ACCOUNT":     1,
+		"COLLECTION_OWNER_REALM":       2,
+	}
+)
+
+func (x CollectionOwner) Enum() *CollectionOwner {
+	p := new(CollectionOwner)
+	*p = x
+	return p
+}
+
+func (x CollectionOwner) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CollectionOwner) Descriptor() protoreflect.EnumDescriptor {
+	return file_holdfast_v1_realm_service_proto_enumTypes[0].Descriptor()
+}
+
+func (CollectionOwner) Type() protoreflect.EnumType {
+	return &file_holdfast_v1_realm_service_proto_enumTypes[0]
+}
+
+func (x CollectionOwner) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CollectionOwner.Descriptor instead.
+func (CollectionOwner) EnumDescriptor() ([]byte, []int) {
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{0}
+}
+
 // What a merge does with the items of the merged account.
 type OnMerge int32
 
@@ -69,11 +122,11 @@ func (x OnMerge) String() string {
 }
 
 func (OnMerge) Descriptor() protoreflect.EnumDescriptor {
-	return file_holdfast_v1_realm_service_proto_enumTypes[0].Descriptor()
+	return file_holdfast_v1_realm_service_proto_enumTypes[1].Descriptor()
 }
 
 func (OnMerge) Type() protoreflect.EnumType {
-	return &file_holdfast_v1_realm_service_proto_enumTypes[0]
+	return &file_holdfast_v1_realm_service_proto_enumTypes[1]
 }
 
 func (x OnMerge) Number() protoreflect.EnumNumber {
@@ -82,7 +135,7 @@ func (x OnMerge) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnMerge.Descriptor instead.
 func (OnMerge) EnumDescriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{0}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{1}
 }
 
 // How unverified identifiers are treated.
@@ -122,11 +175,11 @@ func (x UnverifiedPolicy) String() string {
 }
 
 func (UnverifiedPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_holdfast_v1_realm_service_proto_enumTypes[1].Descriptor()
+	return file_holdfast_v1_realm_service_proto_enumTypes[2].Descriptor()
 }
 
 func (UnverifiedPolicy) Type() protoreflect.EnumType {
-	return &file_holdfast_v1_realm_service_proto_enumTypes[1]
+	return &file_holdfast_v1_realm_service_proto_enumTypes[2]
 }
 
 func (x UnverifiedPolicy) Number() protoreflect.EnumNumber {
@@ -135,7 +188,7 @@ func (x UnverifiedPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnverifiedPolicy.Descriptor instead.
 func (UnverifiedPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{1}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{2}
 }
 
 // A realm: a namespace of accounts with its own rules. One realm, `default`, always exists.
@@ -813,7 +866,7 @@ type Collection struct {
 	Callers []string `protobuf:"bytes,3,rep,name=callers,proto3" json:"callers,omitempty"`
 	// The largest value, bytes: at most 262,144. 0: 65,536.
 	ValueBytesMax uint32 `protobuf:"varint,4,opt,name=value_bytes_max,json=valueBytesMax,proto3" json:"value_bytes_max,omitempty"`
-	// Maximum number of items per account. 0: 10,000.
+	// Maximum number of items per account. 0: 10,000, or 1,000,000,000 if the realm is the owner.
 	ItemsMax uint64 `protobuf:"varint,5,opt,name=items_max,json=itemsMax,proto3" json:"items_max,omitempty"`
 	// An item without an expiry of its own expires after this time. Unset: never.
 	DefaultTtl *durationpb.Duration `protobuf:"bytes,6,opt,name=default_ttl,json=defaultTtl,proto3" json:"default_ttl,omitempty"`
@@ -829,9 +882,20 @@ type Collection struct {
 	// This is chosen when the collection is declared, and cannot change. Unset: as it was, or false.
 	// Releases before 0.4.0 ignore it. They refuse the request if its mask also has the path
 	// `config.collections.unique_keys`.
-	UniqueKeys    *bool `protobuf:"varint,10,opt,name=unique_keys,json=uniqueKeys,proto3,oneof" json:"unique_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UniqueKeys *bool `protobuf:"varint,10,opt,name=unique_keys,json=uniqueKeys,proto3,oneof" json:"unique_keys,omitempty"`
+	// Whose items it has. This is chosen when the collection is declared, and cannot change.
+	// Unspecified: this and the next two fields stay as they were, or ACCOUNT. Releases before 0.5.0
+	// ignore it. They refuse the request if its mask also has the path `config.collections.owner`.
+	Owner CollectionOwner `protobuf:"varint,11,opt,name=owner,proto3,enum=holdfast.v1.CollectionOwner" json:"owner,omitempty"`
+	// Only with the owner REALM: the longest lifetime that a write may give an item. Unset:
+	// `default_ttl`, or no limit with `no_personal_data`. It also applies in place of an unset
+	// `default_ttl`.
+	TtlMax *durationpb.Duration `protobuf:"bytes,12,opt,name=ttl_max,json=ttlMax,proto3" json:"ttl_max,omitempty"`
+	// Only with the owner REALM: declares that no key or value is about a person. No purge of an
+	// account reaches the realm's items, so they need a longest lifetime or this declaration.
+	NoPersonalData bool `protobuf:"varint,13,opt,name=no_personal_data,json=noPersonalData,proto3" json:"no_personal_data,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Collection) Reset() {
@@ -930,6 +994,27 @@ func (x *Collection) GetSecret() bool {
 func (x *Collection) GetUniqueKeys() bool {
 	if x != nil && x.UniqueKeys != nil {
 		return *x.UniqueKeys
+	}
+	return false
+}
+
+func (x *Collection) GetOwner() CollectionOwner {
+	if x != nil {
+		return x.Owner
+	}
+	return CollectionOwner_COLLECTION_OWNER_UNSPECIFIED
+}
+
+func (x *Collection) GetTtlMax() *durationpb.Duration {
+	if x != nil {
+		return x.TtlMax
+	}
+	return nil
+}
+
+func (x *Collection) GetNoPersonalData() bool {
+	if x != nil {
+		return x.NoPersonalData
 	}
 	return false
 }
@@ -1992,7 +2077,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x1eattribute_removals_per_day_max\x18\x04 \x01(\x04R\x1aattributeRemovalsPerDayMax\x1aX\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xb0\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xc2\x04\n" +
 	"\n" +
 	"Collection\x120\n" +
 	"\n" +
@@ -2009,7 +2094,10 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x06secret\x18\t \x01(\bH\x00R\x06secret\x88\x01\x01\x12$\n" +
 	"\vunique_keys\x18\n" +
 	" \x01(\bH\x01R\n" +
-	"uniqueKeys\x88\x01\x01B\t\n" +
+	"uniqueKeys\x88\x01\x01\x122\n" +
+	"\x05owner\x18\v \x01(\x0e2\x1c.holdfast.v1.CollectionOwnerR\x05owner\x122\n" +
+	"\attl_max\x18\f \x01(\v2\x19.google.protobuf.DurationR\x06ttlMax\x12(\n" +
+	"\x10no_personal_data\x18\r \x01(\bR\x0enoPersonalDataB\t\n" +
 	"\a_secretB\x0e\n" +
 	"\f_unique_keys\"h\n" +
 	"\x05Share\x125\n" +
@@ -2075,7 +2163,11 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x06 \x01(\bB\x04\xe2A\x01\x01R\fvalidateOnly\"j\n" +
 	"\x11SetMirrorResponse\x12(\n" +
 	"\x05realm\x18\x01 \x01(\v2\x12.holdfast.v1.RealmR\x05realm\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken*c\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken*m\n" +
+	"\x0fCollectionOwner\x12 \n" +
+	"\x1cCOLLECTION_OWNER_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18COLLECTION_OWNER_ACCOUNT\x10\x01\x12\x1a\n" +
+	"\x16COLLECTION_OWNER_REALM\x10\x02*c\n" +
 	"\aOnMerge\x12\x18\n" +
 	"\x14ON_MERGE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rON_MERGE_MOVE\x10\x01\x12\x16\n" +
@@ -2113,117 +2205,120 @@ func file_holdfast_v1_realm_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_realm_service_proto_rawDescData
 }
 
-var file_holdfast_v1_realm_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_holdfast_v1_realm_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_holdfast_v1_realm_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_holdfast_v1_realm_service_proto_goTypes = []any{
-	(OnMerge)(0),                  // 0: holdfast.v1.OnMerge
-	(UnverifiedPolicy)(0),         // 1: holdfast.v1.UnverifiedPolicy
-	(*Realm)(nil),                 // 2: holdfast.v1.Realm
-	(*Mirror)(nil),                // 3: holdfast.v1.Mirror
-	(*RealmUsage)(nil),            // 4: holdfast.v1.RealmUsage
-	(*RealmConfig)(nil),           // 5: holdfast.v1.RealmConfig
-	(*Purpose)(nil),               // 6: holdfast.v1.Purpose
-	(*Retention)(nil),             // 7: holdfast.v1.Retention
-	(*Collection)(nil),            // 8: holdfast.v1.Collection
-	(*Share)(nil),                 // 9: holdfast.v1.Share
-	(*GetRealmRequest)(nil),       // 10: holdfast.v1.GetRealmRequest
-	(*GetRealmResponse)(nil),      // 11: holdfast.v1.GetRealmResponse
-	(*UpdateRealmRequest)(nil),    // 12: holdfast.v1.UpdateRealmRequest
-	(*UpdateRealmResponse)(nil),   // 13: holdfast.v1.UpdateRealmResponse
-	(*ListRealmsRequest)(nil),     // 14: holdfast.v1.ListRealmsRequest
-	(*ListRealmsResponse)(nil),    // 15: holdfast.v1.ListRealmsResponse
-	(*CreateRealmRequest)(nil),    // 16: holdfast.v1.CreateRealmRequest
-	(*CreateRealmResponse)(nil),   // 17: holdfast.v1.CreateRealmResponse
-	(*DeleteRealmRequest)(nil),    // 18: holdfast.v1.DeleteRealmRequest
-	(*DeleteRealmResponse)(nil),   // 19: holdfast.v1.DeleteRealmResponse
-	(*UndeleteRealmRequest)(nil),  // 20: holdfast.v1.UndeleteRealmRequest
-	(*UndeleteRealmResponse)(nil), // 21: holdfast.v1.UndeleteRealmResponse
-	(*SetMirrorRequest)(nil),      // 22: holdfast.v1.SetMirrorRequest
-	(*SetMirrorResponse)(nil),     // 23: holdfast.v1.SetMirrorResponse
-	nil,                           // 24: holdfast.v1.RealmUsage.StoredBytesByCallerEntry
-	nil,                           // 25: holdfast.v1.RealmConfig.QuarantineByKindEntry
-	nil,                           // 26: holdfast.v1.RealmConfig.CollectionsEntry
-	nil,                           // 27: holdfast.v1.RealmConfig.CallerSharesEntry
-	nil,                           // 28: holdfast.v1.RealmConfig.PurposesEntry
-	nil,                           // 29: holdfast.v1.Retention.AttributesEntry
-	(*SearchIndex)(nil),           // 30: holdfast.v1.SearchIndex
-	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
-	(Role)(0),                     // 33: holdfast.v1.Role
-	(*Consistency)(nil),           // 34: holdfast.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil), // 35: google.protobuf.FieldMask
-	(*RequestContext)(nil),        // 36: holdfast.v1.RequestContext
+	(CollectionOwner)(0),          // 0: holdfast.v1.CollectionOwner
+	(OnMerge)(0),                  // 1: holdfast.v1.OnMerge
+	(UnverifiedPolicy)(0),         // 2: holdfast.v1.UnverifiedPolicy
+	(*Realm)(nil),                 // 3: holdfast.v1.Realm
+	(*Mirror)(nil),                // 4: holdfast.v1.Mirror
+	(*RealmUsage)(nil),            // 5: holdfast.v1.RealmUsage
+	(*RealmConfig)(nil),           // 6: holdfast.v1.RealmConfig
+	(*Purpose)(nil),               // 7: holdfast.v1.Purpose
+	(*Retention)(nil),             // 8: holdfast.v1.Retention
+	(*Collection)(nil),            // 9: holdfast.v1.Collection
+	(*Share)(nil),                 // 10: holdfast.v1.Share
+	(*GetRealmRequest)(nil),       // 11: holdfast.v1.GetRealmRequest
+	(*GetRealmResponse)(nil),      // 12: holdfast.v1.GetRealmResponse
+	(*UpdateRealmRequest)(nil),    // 13: holdfast.v1.UpdateRealmRequest
+	(*UpdateRealmResponse)(nil),   // 14: holdfast.v1.UpdateRealmResponse
+	(*ListRealmsRequest)(nil),     // 15: holdfast.v1.ListRealmsRequest
+	(*ListRealmsResponse)(nil),    // 16: holdfast.v1.ListRealmsResponse
+	(*CreateRealmRequest)(nil),    // 17: holdfast.v1.CreateRealmRequest
+	(*CreateRealmResponse)(nil),   // 18: holdfast.v1.CreateRealmResponse
+	(*DeleteRealmRequest)(nil),    // 19: holdfast.v1.DeleteRealmRequest
+	(*DeleteRealmResponse)(nil),   // 20: holdfast.v1.DeleteRealmResponse
+	(*UndeleteRealmRequest)(nil),  // 21: holdfast.v1.UndeleteRealmRequest
+	(*UndeleteRealmResponse)(nil), // 22: holdfast.v1.UndeleteRealmResponse
+	(*SetMirrorRequest)(nil),      // 23: holdfast.v1.SetMirrorRequest
+	(*SetMirrorResponse)(nil),     // 24: holdfast.v1.SetMirrorResponse
+	nil,                           // 25: holdfast.v1.RealmUsage.StoredBytesByCallerEntry
+	nil,                           // 26: holdfast.v1.RealmConfig.QuarantineByKindEntry
+	nil,                           // 27: holdfast.v1.RealmConfig.CollectionsEntry
+	nil,                           // 28: holdfast.v1.RealmConfig.CallerSharesEntry
+	nil,                           // 29: holdfast.v1.RealmConfig.PurposesEntry
+	nil,                           // 30: holdfast.v1.Retention.AttributesEntry
+	(*SearchIndex)(nil),           // 31: holdfast.v1.SearchIndex
+	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 33: google.protobuf.Duration
+	(Role)(0),                     // 34: holdfast.v1.Role
+	(*Consistency)(nil),           // 35: holdfast.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil), // 36: google.protobuf.FieldMask
+	(*RequestContext)(nil),        // 37: holdfast.v1.RequestContext
 }
 var file_holdfast_v1_realm_service_proto_depIdxs = []int32{
-	5,  // 0: holdfast.v1.Realm.config:type_name -> holdfast.v1.RealmConfig
-	30, // 1: holdfast.v1.Realm.search_indexes:type_name -> holdfast.v1.SearchIndex
-	4,  // 2: holdfast.v1.Realm.usage:type_name -> holdfast.v1.RealmUsage
-	31, // 3: holdfast.v1.Realm.delete_time:type_name -> google.protobuf.Timestamp
-	31, // 4: holdfast.v1.Realm.purge_time:type_name -> google.protobuf.Timestamp
-	3,  // 5: holdfast.v1.Realm.mirror:type_name -> holdfast.v1.Mirror
-	24, // 6: holdfast.v1.RealmUsage.stored_bytes_by_caller:type_name -> holdfast.v1.RealmUsage.StoredBytesByCallerEntry
-	32, // 7: holdfast.v1.RealmConfig.quarantine:type_name -> google.protobuf.Duration
-	32, // 8: holdfast.v1.RealmConfig.deletion_grace:type_name -> google.protobuf.Duration
-	32, // 9: holdfast.v1.RealmConfig.request_window:type_name -> google.protobuf.Duration
-	1,  // 10: holdfast.v1.RealmConfig.unverified:type_name -> holdfast.v1.UnverifiedPolicy
-	32, // 11: holdfast.v1.RealmConfig.change_retention:type_name -> google.protobuf.Duration
-	32, // 12: holdfast.v1.RealmConfig.login_lockout:type_name -> google.protobuf.Duration
-	25, // 13: holdfast.v1.RealmConfig.quarantine_by_kind:type_name -> holdfast.v1.RealmConfig.QuarantineByKindEntry
-	26, // 14: holdfast.v1.RealmConfig.collections:type_name -> holdfast.v1.RealmConfig.CollectionsEntry
-	9,  // 15: holdfast.v1.RealmConfig.share:type_name -> holdfast.v1.Share
-	27, // 16: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
-	28, // 17: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
-	7,  // 18: holdfast.v1.RealmConfig.retention:type_name -> holdfast.v1.Retention
-	32, // 19: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
-	29, // 20: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
-	33, // 21: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
-	33, // 22: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
-	32, // 23: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
-	0,  // 24: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
-	34, // 25: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
-	2,  // 26: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
-	2,  // 27: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	35, // 28: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	36, // 29: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 30: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	34, // 31: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
-	2,  // 32: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
-	2,  // 33: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	35, // 34: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	36, // 35: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 36: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	32, // 37: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
-	36, // 38: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 39: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	36, // 40: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 41: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	3,  // 42: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
-	36, // 43: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
-	2,  // 44: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
-	32, // 45: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
-	8,  // 46: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
-	9,  // 47: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
-	6,  // 48: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
-	32, // 49: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
-	10, // 50: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
-	12, // 51: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
-	14, // 52: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
-	16, // 53: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
-	18, // 54: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
-	20, // 55: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
-	22, // 56: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
-	11, // 57: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
-	13, // 58: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
-	15, // 59: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
-	17, // 60: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
-	19, // 61: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
-	21, // 62: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
-	23, // 63: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
-	57, // [57:64] is the sub-list for method output_type
-	50, // [50:57] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	6,  // 0: holdfast.v1.Realm.config:type_name -> holdfast.v1.RealmConfig
+	31, // 1: holdfast.v1.Realm.search_indexes:type_name -> holdfast.v1.SearchIndex
+	5,  // 2: holdfast.v1.Realm.usage:type_name -> holdfast.v1.RealmUsage
+	32, // 3: holdfast.v1.Realm.delete_time:type_name -> google.protobuf.Timestamp
+	32, // 4: holdfast.v1.Realm.purge_time:type_name -> google.protobuf.Timestamp
+	4,  // 5: holdfast.v1.Realm.mirror:type_name -> holdfast.v1.Mirror
+	25, // 6: holdfast.v1.RealmUsage.stored_bytes_by_caller:type_name -> holdfast.v1.RealmUsage.StoredBytesByCallerEntry
+	33, // 7: holdfast.v1.RealmConfig.quarantine:type_name -> google.protobuf.Duration
+	33, // 8: holdfast.v1.RealmConfig.deletion_grace:type_name -> google.protobuf.Duration
+	33, // 9: holdfast.v1.RealmConfig.request_window:type_name -> google.protobuf.Duration
+	2,  // 10: holdfast.v1.RealmConfig.unverified:type_name -> holdfast.v1.UnverifiedPolicy
+	33, // 11: holdfast.v1.RealmConfig.change_retention:type_name -> google.protobuf.Duration
+	33, // 12: holdfast.v1.RealmConfig.login_lockout:type_name -> google.protobuf.Duration
+	26, // 13: holdfast.v1.RealmConfig.quarantine_by_kind:type_name -> holdfast.v1.RealmConfig.QuarantineByKindEntry
+	27, // 14: holdfast.v1.RealmConfig.collections:type_name -> holdfast.v1.RealmConfig.CollectionsEntry
+	10, // 15: holdfast.v1.RealmConfig.share:type_name -> holdfast.v1.Share
+	28, // 16: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
+	29, // 17: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
+	8,  // 18: holdfast.v1.RealmConfig.retention:type_name -> holdfast.v1.Retention
+	33, // 19: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
+	30, // 20: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
+	34, // 21: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
+	34, // 22: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
+	33, // 23: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
+	1,  // 24: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
+	0,  // 25: holdfast.v1.Collection.owner:type_name -> holdfast.v1.CollectionOwner
+	33, // 26: holdfast.v1.Collection.ttl_max:type_name -> google.protobuf.Duration
+	35, // 27: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
+	3,  // 28: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
+	3,  // 29: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
+	36, // 30: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	37, // 31: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 32: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
+	35, // 33: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
+	3,  // 34: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
+	3,  // 35: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
+	36, // 36: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	37, // 37: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 38: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
+	33, // 39: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
+	37, // 40: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 41: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
+	37, // 42: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 43: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
+	4,  // 44: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
+	37, // 45: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 46: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
+	33, // 47: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
+	9,  // 48: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
+	10, // 49: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
+	7,  // 50: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
+	33, // 51: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
+	11, // 52: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
+	13, // 53: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
+	15, // 54: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
+	17, // 55: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
+	19, // 56: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
+	21, // 57: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
+	23, // 58: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
+	12, // 59: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
+	14, // 60: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
+	16, // 61: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
+	18, // 62: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
+	20, // 63: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
+	22, // 64: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
+	24, // 65: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
+	59, // [59:66] is the sub-list for method output_type
+	52, // [52:59] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_realm_service_proto_init() }
@@ -2241,7 +2336,7 @@ func file_holdfast_v1_realm_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_realm_service_proto_rawDesc), len(file_holdfast_v1_realm_service_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
