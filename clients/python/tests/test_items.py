@@ -47,6 +47,8 @@ def test_all_calls_read_a_key_alike(holdfast: Client, key: Any, text: str) -> No
     assert items.touch(ANY_ACCOUNT, "sessions", key, HOUR)
     assert items.lookup("sessions", key) and items.get(*at)
     assert [one.key for one in items.list("ada", "sessions", prefix=key)] == [text]
+    assert [one.key for one in items.list("ada", "sessions", start_key=key)] == [text]
+    assert not list(items.list("ada", "sessions", end_key=key))
     items.delete(ANY_ACCOUNT, "sessions", key)
     assert items.lookup("sessions", text) is None
 
@@ -68,12 +70,46 @@ def test_all_calls_refuse_a_key_that_is_no_text(holdfast: Client, key: Any) -> N
         lambda: items.take_by_key("sessions", key),
         lambda: list(items.list("ada", "sessions", prefix=key)),
         lambda: holdfast.transaction().require_absent(*at),
+        lambda: holdfast.transaction().require_value(*at, 1),
+        lambda: holdfast.transaction().take(*at),
+        lambda: items.remove_expiry(*at),
+        lambda: items.increment(*at, maximum=1),
+        lambda: list(items.list("ada", "sessions", start_key=key)),
+        lambda: list(items.list("ada", "sessions", end_key=key)),
     ]
     for call in calls:
         with pytest.raises((TypeError, ValueError)) as refused:
             call()
         assert "hush" not in repr(refused.value)
     assert items.lookup("sessions", cast(str, None)) is None
+
+
+def test_a_malformed_key_from_a_link_finds_nothing(holdfast: Client) -> None:
+    items = holdfast.items
+    for key in ("", "é" * 257):
+        at = (ANY_ACCOUNT, "sessions", key)
+        assert not (items.get(*at) or items.take(*at) or items.touch(*at, HOUR))
+        assert not items.take_by_key("sessions", key)
+        items.delete(*at)
+        with pytest.raises(InvalidArgumentError):
+            items.increment(*at)
+    with pytest.raises(InvalidArgumentError, match="unique keys"):
+        items.take_by_key("things", "k")
+
+
+def test_an_update_by_key_notices_that_the_key_has_moved(holdfast: Client) -> None:
+    items, at = holdfast.items, (ANY_ACCOUNT, "sessions", "s")
+    etag = items.put("ada", "sessions", "s", 1)
+
+    def edit(old: int) -> int:
+        if old == 1:
+            items.delete(*at)
+            assert items.put("bob", "sessions", "s", 5) == etag
+        return old * 10
+
+    stored = items.update(*at, edit)
+    assert stored and stored.account_id == "bob" and stored == items.get(*at)
+    assert items.increment(*at) == 51
 
 
 def test_a_session_keeps_its_expiry_and_never_comes_back(holdfast: Client) -> None:

@@ -2,10 +2,13 @@
 
 import os
 import shutil
+import socket
 import ssl
 import subprocess
 import threading
+import uuid
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,8 +16,18 @@ import pytest
 from grpc import StatusCode
 from proxy import Proxy, eventually, stand_in
 
-from holdfast_client import Attempt, Client, Config, UnavailableError, _caller, _channels, v1
+from holdfast_client import (
+    Attempt,
+    Client,
+    Config,
+    HoldfastError,
+    UnavailableError,
+    _caller,
+    _channels,
+    v1,
+)
 
+PROGRAM = os.environ.get("HOLDFAST_BIN", "holdfast")
 SAMPLED = f"00-{'a' * 32}-{'b' * 16}-01"
 
 
@@ -101,6 +114,43 @@ def test_a_watch_outlasts_an_outage(
             assert change.result(60).name == holdfast.name("ada")
 
 
+def create_certificates(directory: Path, *commands: str) -> None:
+    for words in ("ca", "node 127.0.0.1 --file node", *commands):
+        command = [PROGRAM, "cert", *f"create-{words}".split(), "--dir", str(directory)]
+        subprocess.run(command, check=True, capture_output=True)
+
+
+def test_a_port_that_needs_tls_names_the_setting(tmp_path: Path) -> None:
+    create_certificates(tmp_path)
+    with ExitStack() as stack:
+
+        def reserve() -> str:
+            # The node can listen on this port, but the kernel gives it to nobody else.
+            held = stack.enter_context(socket.socket())
+            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            held.bind(("127.0.0.1", 0))
+            return f"127.0.0.1:{held.getsockname()[1]}"
+
+        address = reserve()
+        ports = f'client = "{address}", admin = "{reserve()}", peer = "{reserve()}"'
+        (tmp_path / "node.toml").write_text(f"""
+            node = {{ id = 1, data_dir = "data" }}
+            cluster = {{ id = "{uuid.uuid4()}", initial_members = [{{ id = 1, {ports} }}] }}
+            listen = {{ {ports}, metrics = "{reserve()}" }}
+            limits = {{ memory_budget_mib = 256, worker_threads = 2 }}
+            disk = {{ reserve_mib = 16, ballast_mib = 0 }}
+            tls = {{ ca = "ca.pem", cert = "node.pem", key = "node.key" }}
+        """)
+        command = [os.path.abspath(shutil.which(PROGRAM) or PROGRAM), "serve", "--config=node.toml"]
+        stack.callback(stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env={})).kill)
+        config = Config([address], timeout=60)
+        with Client(replace(config, tls_ca=str(tmp_path / "ca.pem"))) as client:
+            client.call(v1.ListNodesRequest())
+        with Client(config) as client, pytest.raises(HoldfastError) as refused:
+            client.accounts.create(username="ada")
+        assert "HOLDFAST_TLS_CA" in str(refused.value) and not refused.value.retryable
+
+
 def test_the_old_certificate_stays_until_its_successor_has_its_key(
     holdfast_config: Config,
     tmp_path: Path,
@@ -108,9 +158,7 @@ def test_the_old_certificate_stays_until_its_successor_has_its_key(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.setattr(_channels, "_CERTIFICATES_EVERY_S", 0)
-    for words in ("ca", "node 127.0.0.1 --file node", "client old", "client new"):
-        command = [os.environ.get("HOLDFAST_BIN", "holdfast"), "cert", *f"create-{words}".split()]
-        subprocess.run([*command, "--dir", tmp_path], check=True, capture_output=True)
+    create_certificates(tmp_path, "client old", "client new")
     ca, cert, key = (str(tmp_path / name) for name in ("ca.pem", "old.pem", "old.key"))
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
     tls.load_cert_chain(tmp_path / "node.pem", tmp_path / "node.key")

@@ -28,6 +28,25 @@ export interface NewAccount {
   attributes?: Record<string, Value>;
 }
 
+/** The fields with which a request creates this account. */
+export function creationOf(
+  fields: NewAccount,
+): Pick<MessageInitShape<typeof v1.NewAccountSchema>, "accountId" | "account"> {
+  const { id, email, phone, username, external, displayName, attributes } = fields;
+  // The compiler allows further fields. These would be taken for stored.
+  for (const name of ["locale", "timeZone", "labels"]) {
+    check(Reflect.get(fields, name) === undefined, `create cannot store \`${name}\`: use update`);
+  }
+  const identifiers = [
+    { kind: EMAIL, value: email },
+    { kind: PHONE, value: phone },
+    { kind: USERNAME, value: username },
+    { kind: EXTERNAL, issuer: external?.issuer, value: external?.subject },
+  ].filter(({ value }) => value !== undefined);
+  const account = { identifiers, attributes: attributesOf(attributes ?? {}), displayName };
+  return { accountId: id, account };
+}
+
 /** The accounts of the client's realm. */
 export class Accounts {
   readonly #client: Client;
@@ -37,19 +56,7 @@ export class Accounts {
   }
 
   async create(fields: NewAccount, options: Options = {}): Promise<Account> {
-    const { id, email, phone, username, external, displayName, attributes } = fields;
-    // The compiler allows further fields. These would be taken for stored.
-    for (const name of ["locale", "timeZone", "labels"]) {
-      check(Reflect.get(fields, name) === undefined, `create cannot store \`${name}\`: use update`);
-    }
-    const identifiers = [
-      { kind: EMAIL, value: email },
-      { kind: PHONE, value: phone },
-      { kind: USERNAME, value: username },
-      { kind: EXTERNAL, issuer: external?.issuer, value: external?.subject },
-    ].filter(({ value }) => value !== undefined);
-    const account = { identifiers, attributes: attributesOf(attributes ?? {}), displayName };
-    const request = { parent: this.#client.realm, accountId: id, account };
+    const request = { parent: this.#client.realm, ...creationOf(fields) };
     return accountOf((await this.#client.call(method.createAccount, request, options)).account);
   }
 

@@ -30,7 +30,7 @@ export {
   type Totp,
 } from "./factors.js";
 export * as v1 from "./gen/v1.js";
-export { ANY_ACCOUNT, type Items } from "./items.js";
+export { ANY_ACCOUNT, type Items, type Listing, NO_ACCOUNT } from "./items.js";
 export { JsonText } from "./json.js";
 export {
   type CompletedLogin,
@@ -44,5 +44,10 @@ export {
 } from "./logins.js";
 export type { Attempt } from "./observe.js";
 export { hideSecrets, Secret } from "./secrets.js";
-export type { Transaction, TransactionResult } from "./transaction.js";
+export {
+  NEW_ACCOUNT,
+  type Returned,
+  type Transaction,
+  type TransactionResult,
+} from "./transaction.js";
 export type { Account, Expiry, Item, OwnedItem, Value } from "./values.js";

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { absent, absentOrMalformed, invalid } from "./errors.js";
+import { absent, absentOrMalformed, Failure, invalid, refusal } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { JsonText, parse } from "./json.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
@@ -22,12 +22,29 @@ import {
 
 const { method } = v1.ItemService;
 
-/** Stands for the owner of a unique key in `take`, `replace`, `touch` and `delete`. */
+/** Stands for the account that has a unique key, except in `put`, `clear` and transactions. */
 export const ANY_ACCOUNT = "-";
+/** Takes the place of the account in all calls, if the collection belongs to the realm. */
+export const NO_ACCOUNT = "-";
+
+const KEY_BYTES_MAX = 512;
+
+/** Which items a list has, and in which order. Keys are compared as UTF-8. */
+export interface Listing {
+  prefix?: string;
+  /** Only this key and greater ones, in either order. */
+  startKey?: string;
+  /** Only keys that are less than this one, in either order. */
+  endKey?: string;
+  descending?: boolean;
+  /** For a list with `-` as both its account and its collection. */
+  includeRealmItems?: boolean;
+  pageSize?: number;
+}
 
 type Conditional = Options & { etag?: string };
 
-/** The items under accounts. With an `etag`, a change happens only if the item still has it. */
+/** The items of accounts and the realm. With an `etag`, a change needs an item that has it. */
 export class Items {
   readonly #client: Client;
 
@@ -42,7 +59,9 @@ export class Items {
     options: Options = {},
   ): Promise<Item | undefined> {
     const request = { name: this.#client.name(accountId, collection, key) };
-    const found = await this.#client.call(method.getItem, request, options).catch(absent);
+    const found = await this.#client
+      .call(method.getItem, request, options)
+      .catch(noItem(accountId, key));
     return found?.item && itemOf(found.item);
   }
 
@@ -83,7 +102,9 @@ export class Items {
     const name = this.#client.name(accountId, collection, key);
     const expiry = expiryOf({ ttlMs, expireTime });
     const request = { name, value: contentOf(value), etag: checked(etag), ...expiry };
-    return (await this.#client.call(method.updateItem, request, options).catch(absent))?.etag;
+    return (
+      await this.#client.call(method.updateItem, request, options).catch(noItem(accountId, key))
+    )?.etag;
   }
 
   /** Lets the item expire `ttlMs` from now. Returns the new etag, or nothing if it is gone. */
@@ -96,7 +117,23 @@ export class Items {
   ): Promise<string | undefined> {
     const name = this.#client.name(accountId, collection, key);
     const request = { name, ttl: ttlOf(ttlMs), etag: checked(etag) };
-    return (await this.#client.call(method.updateItem, request, options).catch(absent))?.etag;
+    return (
+      await this.#client.call(method.updateItem, request, options).catch(noItem(accountId, key))
+    )?.etag;
+  }
+
+  /** Keeps the item from expiring. Returns the new etag, or nothing if it is gone. */
+  async removeExpiry(
+    accountId: string,
+    collection: string,
+    key: string,
+    { etag, ...options }: Conditional = {},
+  ): Promise<string | undefined> {
+    const name = this.#client.name(accountId, collection, key);
+    const request = { name, removeExpiry: true, etag: checked(etag) };
+    return (
+      await this.#client.call(method.updateItem, request, options).catch(noItem(accountId, key))
+    )?.etag;
   }
 
   /**
@@ -112,7 +149,6 @@ export class Items {
     { context, signal }: RoundOptions = {},
   ): Promise<Item | undefined> {
     const again = againAfter(["ETAG_MISMATCH", "ITEM_NOT_FOUND"], this.#client.config, signal);
-    const name = this.#client.name(accountId, collection, key);
     for (;;) {
       const read = await this.get(accountId, collection, key, { signal });
       if (!read) return undefined;
@@ -122,6 +158,8 @@ export class Items {
         "the function of items.update must return the whole new value: " +
           "its changed argument, or else a copy of the same type",
       );
+      // A unique key may have moved to another account, and have the same etag there.
+      const name = this.#client.name(read.accountId ?? accountId, collection, key);
       const request = { name, value: contentOf(value), etag: read.etag };
       const stored = await this.#client
         .call(method.updateItem, request, { context, signal })
@@ -143,10 +181,10 @@ export class Items {
     }
     const request = { name: this.#client.name(accountId, collection, key), etag: checked(etag) };
     const deletion = this.#client.call(method.deleteItem, request, options);
-    await (etag ? deletion : deletion.catch(absent));
+    await (etag ? deletion : deletion.catch(noItem(accountId, key)));
   }
 
-  /** Deletes all items that the account has in a collection, at once. */
+  /** Deletes all items that the account or the realm has in a collection, at once. */
   async clear(accountId: string, collection: string, options: Options = {}): Promise<void> {
     const request = { name: this.#client.name(accountId, collection) };
     await this.#client.call(method.deleteCollection, request, options);
@@ -160,21 +198,34 @@ export class Items {
     options: Options = {},
   ): Promise<Item | undefined> {
     const request = { name: this.#client.name(accountId, collection, key) };
-    const found = await this.#client.call(method.takeItem, request, options).catch(absent);
+    const found = await this.#client
+      .call(method.takeItem, request, options)
+      .catch(noItem(accountId, key));
     return found?.item && itemOf(found.item);
   }
 
-  /** Adds to a counter, and returns its new value. Only a new counter gets the expiry. */
+  /**
+   * Adds to a counter, and returns its new value. Only a new counter gets the expiry. A sum beyond
+   * a bound fails with COUNTER_OUT_OF_BOUNDS.
+   */
   async increment(
     accountId: string,
     collection: string,
     key: string,
     delta = 1n,
-    { ttlMs, expireTime, ...options }: Options & Expiry = {},
+    {
+      ttlMs,
+      expireTime,
+      minimum,
+      maximum,
+      ...options
+    }: Options & Expiry & { minimum?: bigint; maximum?: bigint } = {},
   ): Promise<bigint> {
+    const isBounded = minimum !== undefined || maximum !== undefined;
     const request = {
       name: this.#client.name(accountId, collection, key),
-      delta,
+      // Releases before 0.5.0 know only `delta`.
+      ...(isBounded ? { increment: { delta, minimum, maximum } } : { delta }),
       ...expiryOf({ ttlMs, expireTime }),
     };
     return (await this.#client.call(method.incrementItem, request, options)).value;
@@ -183,15 +234,28 @@ export class Items {
   async *list(
     accountId: string,
     collection: string,
-    { prefix, pageSize, ...options }: Options & { prefix?: string; pageSize?: number } = {},
+    {
+      prefix,
+      startKey,
+      endKey,
+      descending,
+      includeRealmItems,
+      pageSize,
+      ...options
+    }: Options & Listing = {},
   ): AsyncGenerator<Item> {
     const request = {
       parent: this.#client.name(accountId, collection),
       prefix: keyOf(prefix),
-      pageSize,
+      startKey: keyOf(startKey),
+      endKey: keyOf(endKey),
+      descending,
+      includeRealmItems,
+      // One item would not show the order of its page.
+      pageSize: descending && pageSize === 1 ? 2 : pageSize,
     };
     for await (const page of this.#client.pages(method.listItems, request, options)) {
-      yield* page.items.map(itemOf);
+      yield* checkedPage(page.items.map(itemOf), request);
     }
   }
 
@@ -214,8 +278,31 @@ export class Items {
     options: Options = {},
   ): Promise<OwnedItem | undefined> {
     const request = { name: this.#client.name(ANY_ACCOUNT, collection, key) };
-    return this.#client.call(method.takeItem, request, options).then(owned, absent);
+    return this.#client
+      .call(method.takeItem, request, options)
+      .then(owned, noItem(ANY_ACCOUNT, key));
   }
+}
+
+/** Like `absent`. A key without an account may come from a link, and so be empty or overlong. */
+function noItem(accountId: string, key: unknown): (error: unknown) => undefined {
+  if (accountId !== ANY_ACCOUNT || key === undefined || key === null) return absent;
+  const bytes = Buffer.byteLength(keyOf(key));
+  return bytes === 0 || bytes > KEY_BYTES_MAX ? absentOrMalformed("name") : absent;
+}
+
+/** An older node ignores the range and the order. */
+function checkedPage(items: Item[], { startKey, endKey, descending }: Listing): Item[] {
+  const isLess = (a: string, b: string) => Buffer.from(a).compare(Buffer.from(b)) < 0;
+  let end = endKey;
+  for (const { key } of items) {
+    if ((startKey && isLess(key, startKey)) || (end && !isLess(key, end))) {
+      const why = "ranges and descending lists need nodes of 0.5.0 or later";
+      throw refusal(new Failure("UNIMPLEMENTED", why));
+    }
+    if (descending) end = key;
+  }
+  return items;
 }
 
 const isContainer = (value: unknown): value is object =>

@@ -15,6 +15,8 @@ export interface TestRealm {
   collections?: string[];
   /** Collections whose keys lead to their accounts. */
   uniqueKeys?: string[];
+  /** Collections that the realm owns. Their items need no account and no expiry. */
+  realmCollections?: string[];
   purposes?: string[];
 }
 
@@ -58,7 +60,7 @@ export function testNode(): Promise<TestNode> {
  */
 export async function testClient(
   test: { after(cleanUp: () => Promise<void>): void },
-  { collections = [], uniqueKeys = [], purposes = [] }: TestRealm = {},
+  { collections = [], uniqueKeys = [], realmCollections = [], purposes = [] }: TestRealm = {},
 ): Promise<Client> {
   const realm = `test-${randomBytes(8).toString("hex")}`;
   const config = { ...(await testNode()).config, realm };
@@ -66,7 +68,11 @@ export async function testClient(
   const { createRealm, deleteRealm } = v1.RealmService.method;
   const each = (names: string[], rule = {}) => Object.fromEntries(names.map((one) => [one, rule]));
   const rules = {
-    collections: { ...each(collections), ...each(uniqueKeys, { uniqueKeys: true }) },
+    collections: {
+      ...each(collections),
+      ...each(uniqueKeys, { uniqueKeys: true }),
+      ...each(realmCollections, { owner: v1.CollectionOwner.REALM, noPersonalData: true }),
+    },
     purposes: each(purposes),
   };
   await admin.call(createRealm, {

@@ -2,12 +2,22 @@
 
 import { isDeepStrictEqual, types } from "node:util";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { creationOf, type NewAccount } from "./accounts.js";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
 import { Edit } from "./edit.js";
 import * as v1 from "./gen/v1.js";
-import { type Account, contentOf, type Expiry, expiryOf, keyOf } from "./values.js";
+import {
+  type Account,
+  accountOf,
+  contentOf,
+  type Expiry,
+  expiryOf,
+  type Item,
+  itemOf,
+  keyOf,
+} from "./values.js";
 
 type Change = MessageInitShape<typeof v1.ItemWriteSchema>["change"];
 type Terms = Expiry & { etag?: string };
@@ -20,11 +30,24 @@ export interface TransactionResult {
   readonly counters: bigint[];
 }
 
+/** What a transaction has done, with what it has taken and created. */
+export interface Returned extends TransactionResult {
+  /** The items in the order of the calls of `take`, without their etags and expiries. */
+  readonly taken: Item[];
+  /** The account of `createAccount`. */
+  readonly created: Account | undefined;
+}
+
+/** Stands for the account that a transaction creates, if the cluster chooses its ID. */
+export const NEW_ACCOUNT = "#new";
+
 /** The steps of a transaction. Those for items mean the same as in `client.items`. */
 export class Transaction {
   readonly #parts = new Map<string, v1.TransactionPart>();
   readonly #incremented: string[] = [];
+  readonly #takenFrom: string[] = [];
   readonly #client: Client;
+  #creates = false;
   #wasSent = false;
 
   constructor(client: Client) {
@@ -62,6 +85,13 @@ export class Transaction {
     return this.#write([accountId, collection, key], { case: "delete", value: true }, terms);
   }
 
+  /** The transaction fails if the item is gone. Its result has the item in `taken`. */
+  take(accountId: string, collection: string, key: string): this {
+    this.#write([accountId, collection, key], { case: "take", value: true }, {});
+    this.#takenFrom.push(accountId);
+    return this;
+  }
+
   /** The transaction fails with COUNTER_OUT_OF_BOUNDS if the sum is beyond a bound. */
   increment(
     accountId: string,
@@ -88,6 +118,15 @@ export class Transaction {
     return this.#require([accountId, collection, key], { case: "etag", value: etag });
   }
 
+  /** Compares the stored text or bytes. `new JsonText(item.json)` is exactly what was read. */
+  requireValue(accountId: string, collection: string, key: string, value: unknown): this {
+    return this.#require([accountId, collection, key], contentOf(value));
+  }
+
+  requireActive(accountId: string): this {
+    return this.#require([accountId, "", ""], { case: "accountActive", value: true });
+  }
+
   requireUnchanged(read: Account): this {
     const isOwn = read.message.name === this.#client.name(read.id);
     check(isOwn && read.etag, "a transaction needs an account of its realm, with its etag");
@@ -112,24 +151,46 @@ export class Transaction {
     return this;
   }
 
+  /**
+   * Other steps can write its items, without conditions. They name it by `id`, or else by
+   * NEW_ACCOUNT.
+   */
+  createAccount(fields: NewAccount): this {
+    check(!this.#creates, "a transaction can create only one account");
+    const newAccount = create(v1.NewAccountSchema, creationOf(fields));
+    Object.assign(this.#part(fields.id || NEW_ACCOUNT), { name: "", newAccount });
+    this.#creates = true;
+    return this;
+  }
+
   /** Sends the steps. An error's `metadata.part` counts accounts by their first step. */
-  async commit(options: Options = {}): Promise<TransactionResult> {
+  async commit(options: Options = {}): Promise<Returned> {
     this.#refuseIfSent();
     this.#wasSent = true;
-    const [ids, parts] = [[...this.#parts.keys()], [...this.#parts.values()]];
-    // The response has the sums account by account.
-    const order = [...this.#incremented.entries()];
-    order.sort(([, a], [, b]) => ids.indexOf(a) - ids.indexOf(b));
+    const parts = [...this.#parts.values()];
     // Release 0.3.0 knows only the form for one account.
     const request =
-      parts.length === 1
+      parts.length === 1 && !this.#creates
         ? { ...parts[0], $typeName: undefined }
         : { parent: this.#client.realm, parts };
     const response = await this.#client.call(v1.ItemService.method.transact, request, options);
-    const counters: bigint[] = [];
-    for (const [at, [step]] of order.entries()) counters[step] = response.counters[at] as bigint;
+    const created = this.#creates ? accountOf(response.account) : undefined;
+    const ids = [...this.#parts.keys()].map((id) =>
+      created && id === NEW_ACCOUNT ? created.id : id,
+    );
     const itemEtags = new Map(ids.map((id, at) => [id, (response.parts[at] ?? response).itemEtag]));
-    return { itemEtags, counters };
+    const counters = this.#inOrderOf(this.#incremented, response.counters);
+    const taken = this.#inOrderOf(this.#takenFrom, response.taken.map(itemOf));
+    return { itemEtags, counters, taken, created };
+  }
+
+  /** A response has its results account by account. `steps` has the account of each step. */
+  #inOrderOf<T>(steps: string[], results: T[]): T[] {
+    const ids = [...this.#parts.keys()];
+    const order = [...steps.entries()].sort(([, a], [, b]) => ids.indexOf(a) - ids.indexOf(b));
+    const ordered: T[] = [];
+    for (const [at, [step]] of order.entries()) ordered[step] = results[at] as T;
+    return ordered;
   }
 
   /** A second commit would get a new request ID, and could take effect twice. */

@@ -33,8 +33,9 @@ export interface Account {
 }
 
 export interface Item {
-  /** Each item that a call returns has it. */
+  /** Each item that a call returns has this and `collection`. */
   readonly accountId?: string;
+  readonly collection?: string;
   readonly key: string;
   /** Bytes, or what its JSON text means. An integer that no `number` can hold is a `bigint`. */
   readonly value: unknown;
@@ -130,6 +131,7 @@ export function itemOf({
   };
   if (value.case === "json") Object.defineProperty(item, "json", { value: value.value });
   Object.defineProperty(item, "accountId", { value: name.split("/")[3] });
+  Object.defineProperty(item, "collection", { value: name.split("/")[5] });
   Object.defineProperty(item, IS_ITEM, { value: true });
   // Keys and values may be tokens, and so must stay out of `console.log`.
   return Object.defineProperty(item, inspect.custom, { value: () => `Item { etag: '${etag}' }` });

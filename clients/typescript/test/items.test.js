@@ -1,18 +1,23 @@
-// Sessions with unique keys, and transactions across accounts.
+// Sessions with unique keys, the realm's items, and transactions across accounts.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import { ANY_ACCOUNT, hideSecrets, v1 } from "holdfast-client";
+import { ANY_ACCOUNT, hideSecrets, NEW_ACCOUNT, NO_ACCOUNT, v1 } from "holdfast-client";
 import { testClient } from "holdfast-client/testing";
 
 const HOUR = 3_600_000;
 const a = /** @type {const} */ (["ada", "things", "n"]);
 const b = /** @type {const} */ (["bob", "things", "n"]);
+const code = /** @type {const} */ ([NO_ACCOUNT, "codes", "a"]);
 
 /** @param {import("node:test").TestContext} t */
 async function start(t) {
-  const client = await testClient(t, { collections: ["things"], uniqueKeys: ["sessions"] });
+  const client = await testClient(t, {
+    collections: ["things"],
+    uniqueKeys: ["sessions"],
+    realmCollections: ["codes"],
+  });
   await client.accounts.create({ id: "bob", username: "bob" });
   await client.accounts.create({ id: "ada", username: "ada", attributes: { old: 1n } });
   return client;
@@ -44,6 +49,15 @@ test("all calls refuse a key that would share its text with another", async (t) 
     (key) => items.takeByKey("sessions", key),
     (key) => items.delete("ada", "sessions", key),
     (key) => items.delete(ANY_ACCOUNT, "sessions", key),
+    (key) => items.removeExpiry(ANY_ACCOUNT, "sessions", key),
+    (key) => items.increment(NO_ACCOUNT, "codes", key, 1n, { maximum: 1n }),
+    async (key) => client.transaction().take("ada", "sessions", key).commit(),
+    async (key) =>
+      client
+        .transaction()
+        .requireValue("ada", "sessions", key, 1)
+        .take(...a)
+        .commit(),
     async (key) => client.transaction().requireAbsent("ada", "sessions", key).commit(),
   ];
   for (const key of /** @type {any[]} */ ([
@@ -55,7 +69,9 @@ test("all calls refuse a key that would share its text with another", async (t) 
   ])) {
     for (const call of calls) await assert.rejects(call(key), /TypeError: a key must be/);
     await assert.rejects(items.lookup("sessions", key), /a key must be/);
-    await assert.rejects(items.list("ada", "sessions", { prefix: key }).next(), /a key must be/);
+    for (const listing of [{ prefix: key }, { startKey: key }, { endKey: key }]) {
+      await assert.rejects(items.list("ada", "sessions", listing).next(), /a key must be/);
+    }
   }
   for (const key of /** @type {any[]} */ ([null, undefined])) {
     for (const call of calls) await assert.rejects(call(key), /InvalidArgumentError/);
@@ -213,4 +229,124 @@ test("a transaction changes all accounts or none", async (t) => {
   assert.throws(() => begin().update(change(ada), () => {}), /as it was read/);
   // @ts-expect-error: the bound has another name
   assert.throws(() => begin().increment(...a, -11n, { min: 0n }), /no option min/);
+});
+
+test("a malformed key from a link finds nothing", async (t) => {
+  const { items } = await start(t);
+  for (const key of ["", "é".repeat(257)]) {
+    assert.equal(await items.get(ANY_ACCOUNT, "sessions", key), undefined);
+    assert.equal(await items.touch(ANY_ACCOUNT, "sessions", key, HOUR), undefined);
+    assert.equal(await items.takeByKey("sessions", key), undefined);
+    await items.delete(ANY_ACCOUNT, "sessions", key);
+    await assert.rejects(items.increment(NO_ACCOUNT, "codes", key), /INVALID_FIELD/);
+  }
+  await assert.rejects(items.takeByKey("things", "k"), /unique keys/);
+});
+
+test("an update by key notices that the key has moved", async (t) => {
+  const { items } = await start(t);
+  const etag = await items.put("ada", "sessions", "s", 1);
+  const stored = await items.update(ANY_ACCOUNT, "sessions", "s", async (old) => {
+    if (old === 1) {
+      await items.delete("ada", "sessions", "s");
+      assert.equal(await items.put("bob", "sessions", "s", 5), etag);
+    }
+    return Number(old) * 10;
+  });
+  assert.equal(stored?.accountId, "bob");
+  assert.equal(await items.increment(ANY_ACCOUNT, "sessions", "s"), 51n);
+});
+
+test("all calls work without an account", async (t) => {
+  const { items } = await start(t);
+  await items.replace(...code, 2, { etag: await items.put(...code, 1, { ifAbsent: true }) });
+  await items.update(...code, (old) => Number(old) * 10);
+  assert.equal(await items.increment(...code, 1n, { maximum: 21n }), 21n);
+  await assert.rejects(items.increment(...code, 1n, { maximum: 21n }), /OUT_OF_BOUNDS/);
+  await assert.rejects(items.increment(...code, -22n, { minimum: 0n }), /OUT_OF_BOUNDS/);
+  await items.removeExpiry(...code, { etag: await items.touch(...code, HOUR) });
+  const taken = await items.take(...code);
+  assert.deepEqual([taken?.accountId, taken?.value, taken?.expireTime], ["-", 21, undefined]);
+  for (const remove of [() => items.delete(...code), () => items.clear(NO_ACCOUNT, "codes")]) {
+    assert.equal(await items.increment(...code), 1n);
+    await remove();
+    assert.equal(await items.get(...code), undefined);
+  }
+});
+
+test("a list has a range and an order, or fails", async (t) => {
+  const client = await start(t);
+  const { items } = client;
+  // UTF-16 has the last two in the other order.
+  const all = ["a", "b", "\uff21", "\u{1F600}"];
+  for (const key of all) await items.put(NO_ACCOUNT, "codes", key, 1);
+  /** @param {import("holdfast-client").Listing} listing */
+  const keys = async (listing, collection = "codes") => {
+    const found = [];
+    for await (const item of items.list("-", collection, listing)) found.push(item.key);
+    return found;
+  };
+  assert.deepEqual(await keys({ startKey: "b", endKey: all[3] }), all.slice(1, 3));
+  assert.deepEqual(await keys({ descending: true, pageSize: 1 }), [...all].reverse());
+  assert.deepEqual(await keys({}, "-"), []);
+  assert.deepEqual(await keys({ includeRealmItems: true }, "-"), all);
+
+  const pages = client.pages.bind(client);
+  /** @type {(method: unknown, asked: any) => any} */
+  const older = (_, { parent, pageSize }) =>
+    pages(v1.ItemService.method.listItems, { parent, pageSize });
+  client.pages = older;
+  for (const listing of [{ startKey: "b" }, { endKey: "b" }, { descending: true, pageSize: 1 }]) {
+    await assert.rejects(items.list(NO_ACCOUNT, "codes", listing).next(), /need nodes of/);
+  }
+});
+
+test("a code is used exactly when its account is created", async (t) => {
+  const client = await start(t);
+  await client.items.put(...code, 1);
+  /** @param {string} username */
+  const signUp = (username) =>
+    client
+      .transaction()
+      .take(...code)
+      .createAccount({ username })
+      .put(NEW_ACCOUNT, "things", "n", 1);
+  await assert.rejects(signUp("ada").commit(), /IDENTIFIER_UNAVAILABLE/);
+  const { created, itemEtags } = await signUp("cyd").commit();
+  assert.ok(created && itemEtags.has(created.id));
+  assert.equal((await client.items.get(created.id, "things", "n"))?.value, 1);
+  await assert.rejects(signUp("eve").commit(), /ITEM_NOT_FOUND/);
+  assert.throws(() => signUp("eve").createAccount({}), /only one/);
+  const alone = client.transaction().createAccount({ id: "eve", username: "eve" });
+  assert.equal((await alone.put("eve", "things", "n", 1).commit()).created?.id, "eve");
+});
+
+test("takes need their conditions, and keep their order", async (t) => {
+  const client = await start(t);
+  await client.items.put(...a, 1);
+  await client.items.put(...code, Uint8Array.of(2));
+  await client.items.put("ada", "sessions", "s", 3);
+  await client.accounts.restrict("bob", "fraud");
+  const takes = () =>
+    client
+      .transaction()
+      .take(...a)
+      .take(...code)
+      .take("ada", "sessions", "s");
+  await assert.rejects(
+    takes()
+      .requireValue(...a, 2)
+      .commit(),
+    /ITEM_VALUE_MISMATCH/,
+  );
+  await assert.rejects(takes().requireActive("bob").commit(), /STATE_FORBIDS/);
+  const { taken } = await takes()
+    .requireActive("ada")
+    .requireValue(...a, 1)
+    .requireValue(...code, Uint8Array.of(2))
+    .commit();
+  assert.deepEqual(
+    taken.map((item) => item.collection),
+    ["things", "codes", "sessions"],
+  );
 });

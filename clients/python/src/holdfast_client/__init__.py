@@ -24,16 +24,18 @@ from ._errors import (
     UnavailableError,
 )
 from ._factors import Factor, Passkey, Password, RecoveryCode, RecoveryCodes, StoredCredential, Totp
-from ._items import ANY_ACCOUNT
+from ._items import ANY_ACCOUNT, NO_ACCOUNT
 from ._json import JsonText
 from ._logins import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof
 from ._observe import Attempt
 from ._secrets import Secret
-from ._transaction import AsyncTransaction, TransactionResult
+from ._transaction import NEW_ACCOUNT, AsyncTransaction, TransactionResult
 from ._values import Account, Item, OwnedItem, Value
 
 __all__ = [
     "ANY_ACCOUNT",
+    "NEW_ACCOUNT",
+    "NO_ACCOUNT",
     "Account",
     "AlreadyExistsError",
     "AsyncClient",

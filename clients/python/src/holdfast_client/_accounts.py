@@ -9,7 +9,7 @@ from ._calls import Options
 from ._edit import Edit
 from ._errors import ConflictError
 from ._typed import Rounds, Typed, awaited, found
-from ._values import Account, Value, attributes_of, reference_to
+from ._values import Account, Value, new_account, reference_to
 
 
 class AsyncAccounts(Typed):
@@ -31,19 +31,7 @@ class AsyncAccounts(Typed):
 
         `external` is the issuer and the subject of a social login.
         """
-        given = {
-            v1.IDENTIFIER_KIND_EMAIL: email,
-            v1.IDENTIFIER_KIND_PHONE: phone,
-            v1.IDENTIFIER_KIND_USERNAME: username,
-        }
-        account = v1.Account(
-            identifiers=[v1.Identifier(kind=k, value=v) for k, v in given.items() if v is not None],
-            display_name=display_name,
-            attributes=attributes_of(attributes or {}),
-        )
-        if external:
-            issuer, subject = external
-            account.identifiers.add(kind=v1.IDENTIFIER_KIND_EXTERNAL, issuer=issuer, value=subject)
+        account = new_account(email, phone, username, external, display_name, attributes)
         request = v1.CreateAccountRequest(parent=self._client.realm, account_id=id, account=account)
         return await self._change(request, options)
 

@@ -112,7 +112,7 @@ class Accounts(_Blocking):
 
 
 class Items(_Blocking):
-    """The items under accounts. With an `etag`, a change happens only if the item still has it."""
+    """The items of accounts and the realm. With an `etag`, a change needs an item that has it."""
 
     get = _blocking(AsyncItems.get)
     put = _blocking(AsyncItems.put)
@@ -123,6 +123,7 @@ class Items(_Blocking):
     take_by_key = _blocking(AsyncItems.take_by_key)
     replace = _blocking(AsyncItems.replace)
     touch = _blocking(AsyncItems.touch)
+    remove_expiry = _blocking(AsyncItems.remove_expiry)
     clear = _blocking(AsyncItems.clear)
     list = _iterating(AsyncItems.list)
 
@@ -140,10 +141,9 @@ class Items(_Blocking):
         If another caller was first, this begins again, until the client's timeout. So `edit` may
         run several times. It runs on the caller's thread, and may use the client.
         """
-        client: AsyncClient = self._inner._client
-        update, name = ItemUpdate(client, context), client.name(account_id, collection, key)
+        update = ItemUpdate(self._inner._client, context)
         while read := self.get(account_id, collection, key):
-            store = functools.partial(update.store, name, read, edit(read.value))
+            store = functools.partial(update.store, read, edit(read.value))
             if stored := self._wait(store):
                 return stored
         return None

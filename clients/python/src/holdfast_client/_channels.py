@@ -148,7 +148,8 @@ class Channels:
     def _connect(self, address: str) -> grpc.Channel:
         target = f"dns:///{address}"
         if not self._config.tls_ca:
-            return grpc.insecure_channel(target, _OPTIONS)
+            # If the port needs TLS, gRPC would hide its refusal and reconnect until the deadline.
+            return grpc.insecure_channel(target, [*_OPTIONS, ("grpc.enable_retries", 0)])
         name = self._config.tls_server_name
         named = [("grpc.ssl_target_name_override", name)] if name else []
         credentials = grpc.ssl_channel_credentials(*self._pems)

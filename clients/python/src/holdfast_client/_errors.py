@@ -19,6 +19,7 @@ _PASSING = {
 _NEVER_HANDLED = {Code.UNIMPLEMENTED, Code.UNAUTHENTICATED, Code.PERMISSION_DENIED}
 # gRPC says only in words that it had no connection on which to send the request.
 _NEVER_SENT = ("failed to connect to all addresses", "errors resolving", "DNS resolution failed")
+_TLS_NEEDED = "this port needs TLS"
 
 
 @dataclass(frozen=True)
@@ -44,6 +45,9 @@ class Failure:
         if code == Code.UNIMPLEMENTED:
             message = f"{address} lacks this method (a wrong port, or an older release): {message}"
         if info.domain != "holdfast.v1":
+            if _TLS_NEEDED in message:
+                code = Code.PERMISSION_DENIED
+                message = f"{_TLS_NEEDED}: set tls_ca (HOLDFAST_TLS_CA)"
             never_sent = code in _NEVER_HANDLED or message.startswith(_NEVER_SENT)
             return cls(code, f"{address}: {message}", never_sent=never_sent)
         violations = {one.field: one.description for one in bad.field_violations}

@@ -4,24 +4,30 @@ from collections.abc import AsyncGenerator, Callable
 from datetime import datetime, timedelta
 from typing import Any, Unpack
 
+from grpc import StatusCode as Code
+
 from . import _json, v1
 from ._calls import Options
-from ._errors import ConflictError, NotFoundError, invalid
+from ._errors import ConflictError, Failure, NotFoundError, invalid, refusal
 from ._typed import Rounds, Typed, awaited, found
 from ._values import Item, OwnedItem, content_of, expiry_of, key_of
 
 ANY_ACCOUNT = "-"
-"""Stands for the owner of a unique key in `take`, `replace`, `touch` and `delete`."""
+"""Stands for the account that has a unique key, except in `put`, `clear` and transactions."""
+NO_ACCOUNT = "-"
+"""Takes the place of the account in all calls, if the collection belongs to the realm."""
+
+_KEY_BYTES_MAX = 512
 
 
 class AsyncItems(Typed):
-    """The items under accounts. With an `etag`, a change happens only if the item still has it."""
+    """The items of accounts and the realm. With an `etag`, a change needs an item that has it."""
 
     async def get(
         self, account_id: str, collection: str, key: str, **options: Unpack[Options]
     ) -> Item | None:
         request = v1.GetItemRequest(name=self._client.name(account_id, collection, key))
-        response = await found(self._client.call(request, **options))
+        response = await found(self._client.call(request, **options), _malformed(request.name))
         return Item.of(response.item) if response else None
 
     async def lookup(
@@ -97,6 +103,19 @@ class AsyncItems(Typed):
         name = self._client.name(account_id, collection, key)
         return await self._change(name, {"ttl": ttl}, etag, options)
 
+    async def remove_expiry(
+        self,
+        account_id: str,
+        collection: str,
+        key: str,
+        *,
+        etag: str | None = None,
+        **options: Unpack[Options],
+    ) -> str | None:
+        """Keeps the item from expiring. Returns the new etag, or None if it is gone."""
+        name = self._client.name(account_id, collection, key)
+        return await self._change(name, {"remove_expiry": True}, etag, options)
+
     async def update(
         self,
         account_id: str,
@@ -112,9 +131,8 @@ class AsyncItems(Typed):
         run several times. It may be a coroutine function.
         """
         update = ItemUpdate(self._client, context)
-        name = self._client.name(account_id, collection, key)
         while read := await self.get(account_id, collection, key):
-            if stored := await update.store(name, read, edit(read.value)):
+            if stored := await update.store(read, edit(read.value)):
                 return stored
         return None
 
@@ -136,10 +154,10 @@ class AsyncItems(Typed):
         deletion = self._client.call(
             v1.DeleteItemRequest(name=name, etag=_checked(etag)), **options
         )
-        await (deletion if etag else found(deletion))
+        await (deletion if etag else found(deletion, _malformed(name)))
 
     async def clear(self, account_id: str, collection: str, **options: Unpack[Options]) -> None:
-        """Deletes all items that the account has in a collection, at once."""
+        """Deletes all items that the account or the realm has in a collection, at once."""
         request = v1.DeleteCollectionRequest(name=self._client.name(account_id, collection))
         await self._client.call(request, **options)
 
@@ -148,7 +166,7 @@ class AsyncItems(Typed):
     ) -> Item | None:
         """Reads and deletes an item, so that only one caller gets it."""
         request = v1.TakeItemRequest(name=self._client.name(account_id, collection, key))
-        response = await found(self._client.call(request, **options))
+        response = await found(self._client.call(request, **options), _malformed(request.name))
         return Item.of(response.item) if response and response.HasField("item") else None
 
     async def take_by_key(
@@ -156,7 +174,7 @@ class AsyncItems(Typed):
     ) -> OwnedItem | None:
         """Like `take`, in a collection with unique keys."""
         request = v1.TakeItemRequest(name=self._client.name(ANY_ACCOUNT, collection, key))
-        return _owned(await found(self._client.call(request, **options)))
+        return _owned(await found(self._client.call(request, **options), _malformed(request.name)))
 
     async def increment(
         self,
@@ -165,13 +183,25 @@ class AsyncItems(Typed):
         key: str,
         delta: int = 1,
         *,
+        minimum: int | None = None,
+        maximum: int | None = None,
         ttl: timedelta | None = None,
         expire_time: datetime | None = None,
         **options: Unpack[Options],
     ) -> int:
-        """Adds to a counter, and returns its new value. Only a new counter gets the expiry."""
+        """Adds to a counter, and returns its new value. Only a new counter gets the expiry.
+
+        A sum beyond a bound fails with COUNTER_OUT_OF_BOUNDS.
+        """
         name = self._client.name(account_id, collection, key)
-        request = v1.IncrementItemRequest(name=name, delta=delta, **expiry_of(ttl, expire_time))
+        request = v1.IncrementItemRequest(name=name, **expiry_of(ttl, expire_time))
+        if minimum is None and maximum is None:
+            # Releases before 0.5.0 know only this form.
+            request.delta = delta
+        else:
+            request.increment.CopyFrom(
+                v1.ItemIncrement(delta=delta, minimum=minimum, maximum=maximum)
+            )
         return (await self._client.call(request, **options)).value
 
     async def list(
@@ -180,12 +210,29 @@ class AsyncItems(Typed):
         collection: str,
         *,
         prefix: str = "",
+        start_key: str = "",
+        end_key: str = "",
+        descending: bool = False,
+        include_realm_items: bool = False,
         page_size: int = 0,
         **options: Unpack[Options],
     ) -> AsyncGenerator[Item, None]:
-        parent = self._client.name(account_id, collection)
-        request = v1.ListItemsRequest(parent=parent, prefix=key_of(prefix), page_size=page_size)
+        """The items from `start_key` up to but without `end_key`, which is the greater of the two.
+
+        `include_realm_items` is for a list with `-` as both its account and its collection.
+        """
+        request = v1.ListItemsRequest(
+            parent=self._client.name(account_id, collection),
+            prefix=key_of(prefix),
+            start_key=key_of(start_key),
+            end_key=key_of(end_key),
+            descending=descending,
+            include_realm_items=include_realm_items,
+            # One item would not show the order of its page.
+            page_size=2 if descending and page_size == 1 else page_size,
+        )
         async for page in self._client.pages(request, **options):
+            _check_page(request, page)
             for item in page.items:
                 yield Item.of(item)
 
@@ -193,14 +240,14 @@ class AsyncItems(Typed):
         self, name: str, fields: dict[str, Any], etag: str | None, options: Options
     ) -> str | None:
         request = v1.UpdateItemRequest(name=name, etag=_checked(etag), **fields)
-        response = await found(self._client.call(request, **options))
+        response = await found(self._client.call(request, **options), _malformed(request.name))
         return response.etag if response else None
 
 
 class ItemUpdate(Rounds):
     """The write of `items.update`. Each client runs the caller's function before it."""
 
-    async def store(self, name: str, read: Item, returned: object) -> Item | None:
+    async def store(self, read: Item, returned: object) -> Item | None:
         """None if another caller was first, and the update must begin again."""
         if (value := await awaited(returned)) is None or _is_by_chance(read, value):
             raise TypeError(
@@ -208,6 +255,8 @@ class ItemUpdate(Rounds):
                 "its changed argument, or else a copy of the same type"
             )
         content = content_of(value)
+        # A unique key may have moved to another account, and have the same etag there.
+        name = self._client.name(read.account_id, read.collection, read.key)
         request = v1.UpdateItemRequest(name=name, etag=read.etag, **content)
         try:
             stored = await self._client.call(request, **self.options)
@@ -216,6 +265,25 @@ class ItemUpdate(Rounds):
             return None
         expiry = stored.expire_time if stored.HasField("expire_time") else None
         return Item.of(v1.Item(name=name, etag=stored.etag, expire_time=expiry, **content))
+
+
+def _malformed(name: str) -> str:
+    """The field for `found`, if a name has no account and an empty or overlong key."""
+    match name.split("/", 7):
+        case [_, _, _, "-", _, _, _, key] if not 0 < len(key.encode()) <= _KEY_BYTES_MAX:
+            return "name"
+    return ""
+
+
+def _check_page(request: v1.ListItemsRequest, page: v1.ListItemsResponse) -> None:
+    """An older node ignores the range and the order."""
+    end = request.end_key
+    for item in page.items:
+        key = item.name.split("/", 7)[7]
+        if key < request.start_key or (end and key >= end):
+            why = "ranges and descending lists need nodes of 0.5.0 or later"
+            raise refusal(Failure(Code.UNIMPLEMENTED, why))
+        end = key if request.descending else end
 
 
 def _is_by_chance(read: Item, returned: object) -> bool:

@@ -1,18 +1,23 @@
 """Conditions and changes in up to 25 accounts, which take effect together or not at all."""
 
 import inspect
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Self, Unpack
+from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
 from . import v1
 from ._calls import Options
 from ._edit import Edit
-from ._values import Account, content_of, expiry_of, key_of
+from ._values import Account, Item, Value, content_of, expiry_of, key_of, new_account
 
 if TYPE_CHECKING:
     from ._async import AsyncClient
+
+R = TypeVar("R")
+
+NEW_ACCOUNT = "#new"
+"""Stands for the account that a transaction creates, if the cluster chooses its ID."""
 
 
 @dataclass(frozen=True)
@@ -21,6 +26,10 @@ class TransactionResult:
     """The new etag of the written items, by the ID of their account."""
     counters: list[int]
     """The sums, in the order of the calls of `increment`."""
+    taken: list[Item] = field(default_factory=list)
+    """The items in the order of the calls of `take`, without their etags and expiries."""
+    created: Account | None = None
+    """The account of `create_account`."""
 
 
 class Steps:
@@ -30,6 +39,8 @@ class Steps:
         self._client = client
         self._parts: dict[str, v1.TransactionPart] = {}
         self._incremented: list[str] = []
+        self._taken_from: list[str] = []
+        self._creates = False
         self._was_sent = False
 
     def put(
@@ -71,6 +82,12 @@ class Steps:
     ) -> Self:
         return self._write(account_id, collection, key, etag, delete=True)
 
+    def take(self, account_id: str, collection: str, key: str) -> Self:
+        """The transaction fails if the item is gone. Its result has the item in `taken`."""
+        self._write(account_id, collection, key, None, take=True)
+        self._taken_from.append(account_id)
+        return self
+
     def increment(
         self,
         account_id: str,
@@ -99,6 +116,14 @@ class Steps:
     def require_etag(self, account_id: str, collection: str, key: str, etag: str) -> Self:
         return self._require(account_id, collection, key, etag=etag)
 
+    def require_value(self, account_id: str, collection: str, key: str, value: Any) -> Self:
+        """Compares the stored text or bytes. `JsonText(item.json)` is exactly what was read."""
+        return self._require(account_id, collection, key, **content_of(value))
+
+    def require_active(self, account_id: str) -> Self:
+        self._part(account_id).conditions.add(account_active=True)
+        return self
+
     def require_unchanged(self, read: Account) -> Self:
         if not read.etag or read.message.name != self._client.name(read.id):
             raise ValueError("a transaction needs an account of its realm, with its etag")
@@ -122,6 +147,28 @@ class Steps:
         if request:
             request.ClearField("etag")
             part.MergeFrom(v1.TransactionPart(**_fields(request)))
+        return self
+
+    def create_account(
+        self,
+        *,
+        id: str = "",
+        email: str | None = None,
+        phone: str | None = None,
+        username: str | None = None,
+        external: tuple[str, str] | None = None,
+        display_name: str = "",
+        attributes: Mapping[str, Value] | None = None,
+    ) -> Self:
+        """Other steps can write its items, without conditions. They name it by `id`, or else by
+        NEW_ACCOUNT."""
+        if self._creates:
+            raise ValueError("a transaction can create only one account")
+        account = new_account(email, phone, username, external, display_name, attributes)
+        part = self._part(id or NEW_ACCOUNT)
+        part.ClearField("name")
+        part.new_account.CopyFrom(v1.NewAccount(account_id=id, account=account))
+        self._creates = True
         return self
 
     def _refuse_if_sent(self) -> None:
@@ -153,18 +200,27 @@ class Steps:
     async def _commit(self, options: Options) -> TransactionResult:
         self._refuse_if_sent()
         self._was_sent = True
-        ids, parts = list(self._parts), list(self._parts.values())
-        # The response has the sums account by account.
-        order = sorted(enumerate(self._incremented), key=lambda one: ids.index(one[1]))
-        if len(parts) == 1:
+        parts = list(self._parts.values())
+        if len(parts) == 1 and not self._creates:
             # Release 0.3.0 knows only this form.
             request = v1.TransactRequest(**_fields(parts[0]))
         else:
             request = v1.TransactRequest(parent=self._client.realm, parts=parts)
         response = await self._client.call(request, **options)
         etags = [one.item_etag for one in response.parts] or [response.item_etag]
-        counters = [total for _, total in sorted(zip(order, response.counters, strict=True))]
-        return TransactionResult(dict(zip(ids, etags, strict=True)), counters)
+        created = Account.of(response.account) if self._creates else None
+        ids = [created.id if created and id == NEW_ACCOUNT else id for id in self._parts]
+        return TransactionResult(
+            dict(zip(ids, etags, strict=True)),
+            self._in_order_of(self._incremented, response.counters),
+            self._in_order_of(self._taken_from, map(Item.of, response.taken)),
+            created,
+        )
+
+    def _in_order_of(self, steps: list[str], results: Iterable[R]) -> list[R]:
+        """A response has its results account by account. `steps` has the account of each step."""
+        order = [at for id in self._parts for at, step in enumerate(steps) if step == id]
+        return [result for _, result in sorted(zip(order, results, strict=True))]
 
 
 class AsyncTransaction(Steps):

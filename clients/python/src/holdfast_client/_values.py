@@ -68,6 +68,7 @@ class Item:
     json: str | None = field(default=None, repr=False, compare=False)
     """The JSON text as it was stored. None if the value is bytes."""
     account_id: str = field(default="", repr=False, compare=False)
+    collection: str = field(default="", repr=False, compare=False)
 
     @classmethod
     def of(cls, message: v1.Item) -> Self:
@@ -80,6 +81,7 @@ class Item:
             time_of(message, "expire_time"),
             text,
             parts[3],
+            parts[5],
         )
 
 
@@ -95,6 +97,30 @@ class OwnedItem:
     def is_active(self) -> bool:
         """Accept a session only if this is true."""
         return self.account_state == v1.ACCOUNT_STATE_ACTIVE
+
+
+def new_account(
+    email: str | None,
+    phone: str | None,
+    username: str | None,
+    external: tuple[str, str] | None,
+    display_name: str,
+    attributes: Mapping[str, Value] | None,
+) -> v1.Account:
+    given = {
+        v1.IDENTIFIER_KIND_EMAIL: email,
+        v1.IDENTIFIER_KIND_PHONE: phone,
+        v1.IDENTIFIER_KIND_USERNAME: username,
+    }
+    account = v1.Account(
+        identifiers=[v1.Identifier(kind=k, value=v) for k, v in given.items() if v is not None],
+        display_name=display_name,
+        attributes=attributes_of(attributes or {}),
+    )
+    if external:
+        issuer, subject = external
+        account.identifiers.add(kind=v1.IDENTIFIER_KIND_EXTERNAL, issuer=issuer, value=subject)
+    return account
 
 
 def key_of(key: Any) -> Any:

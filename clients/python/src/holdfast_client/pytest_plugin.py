@@ -12,6 +12,7 @@ def pytest_configure(config: pytest.Config) -> None:
     for mark in (
         "holdfast_collections(*names): the collections of the realm",
         "holdfast_unique_keys(*names): its collections with unique keys",
+        "holdfast_realm_collections(*names): its collections of items without an account",
         "holdfast_purposes(*names): its purposes of consent",
     ):
         config.addinivalue_line("markers", mark)
@@ -29,7 +30,7 @@ def holdfast_config(holdfast_node: Node, request: pytest.FixtureRequest) -> Iter
     """The settings for this test's realm, for an AsyncClient or for the code under test."""
     names = {
         kind: [name for mark in request.node.iter_markers(f"holdfast_{kind}") for name in mark.args]
-        for kind in ("collections", "unique_keys", "purposes")
+        for kind in ("collections", "unique_keys", "realm_collections", "purposes")
     }
     with holdfast_node.realm(**names) as config:
         yield config

@@ -43,16 +43,20 @@ class Node:
         collections: Iterable[str] = (),
         *,
         unique_keys: Iterable[str] = (),
+        realm_collections: Iterable[str] = (),
         purposes: Iterable[str] = (),
     ) -> Iterator[Config]:
         """Creates an empty realm with these collections of items, and deletes it afterwards.
 
-        `unique_keys` names collections whose keys lead to their accounts.
+        `unique_keys` names collections whose keys lead to their accounts. The realm owns those in
+        `realm_collections`, whose items need no account and no expiry.
         """
         realm = f"test-{secrets.token_hex(8)}"
+        own = v1.Collection(owner=v1.COLLECTION_OWNER_REALM, no_personal_data=True)
         rules = v1.RealmConfig(
             collections={name: v1.Collection() for name in collections}
-            | {name: v1.Collection(unique_keys=True) for name in unique_keys},
+            | {name: v1.Collection(unique_keys=True) for name in unique_keys}
+            | dict.fromkeys(realm_collections, own),
             purposes={name: v1.Purpose() for name in purposes},
         )
         new = v1.Realm(name=f"realms/{realm}", config=rules)

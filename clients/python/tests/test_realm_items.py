@@ -1,0 +1,120 @@
+"""Items without an account, ranges, and transactions that use up a code."""
+
+import asyncio
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from holdfast_client import (
+    NEW_ACCOUNT,
+    NO_ACCOUNT,
+    AsyncClient,
+    Client,
+    HoldfastError,
+    Transaction,
+    v1,
+)
+
+pytestmark = [
+    pytest.mark.holdfast_collections("things"),
+    pytest.mark.holdfast_realm_collections("codes"),
+]
+CODES = (NO_ACCOUNT, "codes")
+A, B = (*CODES, "a"), (*CODES, "b")
+
+
+@pytest.fixture(autouse=True)
+def fill(holdfast: Client) -> None:
+    holdfast.transaction().create_account(id="ada", username="ada").put(
+        "ada", "things", "t", 0
+    ).commit()
+    holdfast.items.put(*A, 1, if_absent=True)
+    holdfast.items.put(*B, b"2")
+
+
+def keys(client: Client, **listing: Any) -> list[str]:
+    return [item.key for item in client.items.list(*CODES, **listing)]
+
+
+def test_all_calls_work_without_an_account(holdfast: Client) -> None:
+    items = holdfast.items
+    items.replace(*A, 2)
+    items.update(*A, lambda old: old * 10)
+    assert items.increment(*A, maximum=21) == 21
+    with pytest.raises(HoldfastError, match="COUNTER_OUT_OF_BOUNDS"):
+        items.increment(*A, maximum=21)
+    with pytest.raises(HoldfastError, match="COUNTER_OUT_OF_BOUNDS"):
+        items.increment(*A, -22, minimum=0)
+    etag = items.touch(*A, timedelta(hours=1))
+    assert etag and items.remove_expiry(*A, etag=etag)
+    taken = items.take(*A)
+    assert taken and (taken.account_id, taken.value, taken.expire_time) == (NO_ACCOUNT, 21, None)
+    items.delete(*A)
+    items.delete(*B)
+    items.increment(*CODES, "n")
+    assert keys(holdfast) == ["n"]
+    items.clear(*CODES)
+    assert keys(holdfast) == []
+
+
+def test_a_list_has_a_range_and_an_order(holdfast: Client) -> None:
+    for key in "cde":
+        holdfast.items.put(*CODES, key, 1)
+    assert keys(holdfast, start_key="b", end_key="e") == list("bcd")
+    assert keys(holdfast, start_key="b", end_key="e", descending=True, page_size=1) == list("dcb")
+    assert [item.collection for item in holdfast.items.list("-", "-")] == ["things"]
+    assert len(list(holdfast.items.list("-", "-", include_realm_items=True))) == 6
+
+
+def test_a_list_fails_if_the_node_ignores_them(
+    holdfast: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pages = AsyncClient.pages
+
+    def older(client: AsyncClient, asked: v1.ListItemsRequest) -> object:
+        return pages(client, v1.ListItemsRequest(parent=asked.parent, page_size=asked.page_size))
+
+    monkeypatch.setattr(AsyncClient, "pages", older)
+    listings: list[Any] = [
+        {"start_key": "b"},
+        {"end_key": "b"},
+        {"descending": True, "page_size": 1},
+    ]
+    for listing in listings:
+        with pytest.raises(HoldfastError, match="need nodes of"):
+            next(holdfast.items.list(*CODES, **listing))
+
+
+def test_a_code_is_used_exactly_when_its_account_is_created(holdfast: Client) -> None:
+    def sign_up(username: str) -> Transaction:
+        steps = holdfast.transaction().take(*A).create_account(username=username)
+        return steps.put(NEW_ACCOUNT, "things", "t", 1)
+
+    with pytest.raises(HoldfastError, match="IDENTIFIER_UNAVAILABLE"):
+        sign_up("ada").commit()
+    done = sign_up("bob").commit()
+    assert done.created and (item := holdfast.items.get(done.created.id, "things", "t"))
+    assert item.etag == done.item_etags[done.created.id]
+    with pytest.raises(HoldfastError, match="ITEM_NOT_FOUND"):
+        sign_up("eve").commit()
+    assert not holdfast.accounts.lookup("eve")
+    with pytest.raises(ValueError, match="only one"):
+        sign_up("eve").create_account()
+
+
+def test_takes_need_their_conditions_and_keep_their_order(holdfast: Client) -> None:
+    async def run() -> None:
+        async with AsyncClient(holdfast.config) as client:
+            await client.items.update(*A, lambda old: old + 2)
+            with pytest.raises(HoldfastError, match="ITEM_VALUE_MISMATCH"):
+                await client.transaction().require_value(*A, 1).take(*A).commit()
+            steps = client.transaction().require_value(*A, 3).require_value(*B, b"2")
+            steps.require_active("ada").take(*B).take("ada", "things", "t").take(*A)
+            done = await steps.commit()
+            assert [item.value for item in done.taken] == [b"2", 0, 3] and not done.created
+
+    asyncio.run(run())
+    holdfast.accounts.restrict("ada", "fraud")
+    with pytest.raises(HoldfastError, match="STATE_FORBIDS"):
+        holdfast.transaction().require_active("ada").put(*A, 1).commit()
