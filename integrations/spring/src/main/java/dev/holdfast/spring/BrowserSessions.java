@@ -8,7 +8,7 @@ import org.springframework.session.web.http.SessionRepositoryFilter;
 
 /**
  * The repository as Spring's filter sees it. It finds no session by the handle from a list, because
- * that is made from the item's key, which is no secret.
+ * that is made from the item's key, which is no secret. Nor does it find the grant of a cookie.
  */
 record BrowserSessions<S extends Session>(SessionRepository<S> all)
     implements SessionRepository<S> {
@@ -29,7 +29,7 @@ record BrowserSessions<S extends Session>(SessionRepository<S> all)
 
   @Override
   public S findById(String id) {
-    return id.startsWith(HoldfastSessionRepository.HANDLE) ? null : all.findById(id);
+    return HoldfastSessionRepository.isInternal(id) ? null : all.findById(id);
   }
 
   @Override

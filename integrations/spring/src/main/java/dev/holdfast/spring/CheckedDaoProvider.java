@@ -13,21 +13,24 @@ import org.springframework.util.ReflectionUtils;
  */
 final class CheckedDaoProvider extends DaoAuthenticationProvider {
   private final Supplier<PasswordLogins> logins;
+  private final Supplier<SessionOwners> owners;
 
   CheckedDaoProvider(
       DaoAuthenticationProvider original,
       UserDetailsService users,
-      Supplier<PasswordLogins> logins) {
+      Supplier<PasswordLogins> logins,
+      Supplier<SessionOwners> owners) {
     super(users);
     // Most of its settings have no public getter.
     ReflectionUtils.shallowCopyFieldState(original, this);
     this.logins = logins;
+    this.owners = owners;
   }
 
   @Override
   protected void additionalAuthenticationChecks(
       UserDetails user, UsernamePasswordAuthenticationToken request) {
-    if (!logins.get().checkIfAccount(user, request)) {
+    if (!logins.get().checkIfAccount(user, request, owners.get())) {
       super.additionalAuthenticationChecks(user, request);
     }
   }

@@ -5,6 +5,7 @@ import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.function.Supplier;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -17,13 +18,14 @@ import org.springframework.security.authentication.dao.DaoAuthenticationProvider
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.security.web.authentication.RememberMeServices;
 import org.springframework.security.web.util.matcher.RequestMatcherEntry;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
  * Puts a {@link CheckedDaoProvider} in the place of each {@code DaoAuthenticationProvider}, and
- * gives managers {@link CheckedTokens}.
+ * gives managers {@link CheckedTokens} and filters {@link CheckedCookies}.
  *
  * <p>A DAO provider compares a hash and nothing else. Spring makes one from a {@code
  * UserDetailsService}, and may then ask it before the starter's provider, after it, or alone.
@@ -38,10 +40,20 @@ final class CheckedProviders implements BeanPostProcessor {
 
   private final Supplier<PasswordLogins> logins;
   private final Supplier<SessionOwners> owners;
+  private final Supplier<HoldfastSessionRepository> sessions;
+  private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
 
-  CheckedProviders(Supplier<PasswordLogins> logins, Supplier<SessionOwners> owners) {
+  CheckedProviders(
+      Supplier<PasswordLogins> logins,
+      Supplier<SessionOwners> owners,
+      Supplier<HoldfastSessionRepository> sessions) {
     this.owners = owners;
     this.logins = logins;
+    this.sessions = sessions;
+  }
+
+  boolean isInMemory(String name) {
+    return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
   @Override
@@ -82,6 +94,9 @@ final class CheckedProviders implements BeanPostProcessor {
         part.getClass(),
         field -> {
           ReflectionUtils.makeAccessible(field);
+          if (field.getType() == RememberMeServices.class) {
+            field.set(part, CheckedCookies.ifNeeded(field.get(part), sessions, owners));
+          }
           replaceIn(field.get(part), seen);
         },
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
@@ -94,9 +109,11 @@ final class CheckedProviders implements BeanPostProcessor {
     }
     var users = (UserDetailsService) field(provider, "userDetailsService");
     // These users are no accounts, and must be able to log in while the cluster is away.
-    return users instanceof InMemoryUserDetailsManager
-        ? provider
-        : new CheckedDaoProvider((DaoAuthenticationProvider) provider, users, logins);
+    if (users instanceof InMemoryUserDetailsManager configured) {
+      inMemory.add(configured);
+      return provider;
+    }
+    return new CheckedDaoProvider((DaoAuthenticationProvider) provider, users, logins, owners);
   }
 
   /** If a release of Spring lacks the field, the start fails. */

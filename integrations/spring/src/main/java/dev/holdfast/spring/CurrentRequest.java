@@ -4,6 +4,7 @@ import dev.holdfast.HoldfastException;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 
 /** What the starter has learnt during the HTTP request that this thread serves. */
@@ -12,6 +13,9 @@ final class CurrentRequest {
 
   /** The IDs of its sessions, by their keys. The cluster has only the keys. */
   final Map<String, String> sessionIds = new ConcurrentHashMap<>();
+
+  /** The grant of the cookie that has logged it in, until its session is saved. */
+  final AtomicReference<String> grantId = new AtomicReference<>();
 
   private volatile HoldfastException outage;
 

@@ -24,8 +24,15 @@ public class HoldfastAutoConfiguration {
   @Bean
   @Lazy
   SessionOwners holdfastSessionOwners(
-      Holdfast holdfast, HoldfastProperties properties, ObjectProvider<PrincipalAccounts> own) {
+      Holdfast holdfast,
+      HoldfastProperties properties,
+      ObjectProvider<PrincipalAccounts> own,
+      ObjectProvider<CheckedProviders> providers) {
+    CheckedProviders seen = providers.getIfAvailable();
     return new SessionOwners(
-        holdfast, properties.session(), own.getIfAvailable(() -> SessionOwners.BY_NAME));
+        holdfast,
+        properties.session(),
+        own.getIfAvailable(),
+        name -> seen != null && seen.isInMemory(name));
   }
 }

@@ -24,10 +24,13 @@ public class HoldfastMonitoringAutoConfiguration {
   private static final Duration HEALTH_TIMEOUT = Duration.ofSeconds(3);
 
   /** The read needs a quorum, the realm and a role. The account need not exist. */
-  private static Optional<String> trouble(Holdfast holdfast) {
+  private static Optional<String> trouble(
+      Holdfast holdfast, ObjectProvider<HoldfastSessionRepository> sessions) {
     try {
-      holdfast.withTimeout(HEALTH_TIMEOUT).accounts().get("health-check");
-      return Optional.empty();
+      Holdfast client = holdfast.withTimeout(HEALTH_TIMEOUT);
+      client.accounts().get("health-check");
+      return Optional.ofNullable(sessions.getIfAvailable())
+          .flatMap(all -> all.items().trouble(client));
     } catch (HoldfastException failed) {
       return Optional.of(failed.getMessage());
     }
@@ -38,9 +41,10 @@ public class HoldfastMonitoringAutoConfiguration {
   @ConditionalOnBooleanProperty(name = HEALTH, matchIfMissing = true)
   static class Boot3Health {
     @Bean
-    HealthIndicator holdfastHealthIndicator(Holdfast holdfast) {
+    HealthIndicator holdfastHealthIndicator(
+        Holdfast holdfast, ObjectProvider<HoldfastSessionRepository> sessions) {
       return () ->
-          trouble(holdfast)
+          trouble(holdfast, sessions)
               .map(why -> Health.down().withDetail("error", why))
               .orElseGet(Health::up)
               .build();
@@ -54,10 +58,10 @@ public class HoldfastMonitoringAutoConfiguration {
   static class Boot4Health {
     @Bean
     org.springframework.boot.health.contributor.HealthIndicator holdfastHealthIndicator(
-        Holdfast holdfast) {
+        Holdfast holdfast, ObjectProvider<HoldfastSessionRepository> sessions) {
       return () -> {
         var health = org.springframework.boot.health.contributor.Health.up();
-        trouble(holdfast).ifPresent(why -> health.down().withDetail("error", why));
+        trouble(holdfast, sessions).ifPresent(why -> health.down().withDetail("error", why));
         return health.build();
       };
     }

@@ -2,6 +2,7 @@ package dev.holdfast.spring;
 
 import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
 
+import dev.holdfast.v1.Account;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpSession;
 import java.util.Optional;
@@ -12,10 +13,10 @@ import org.springframework.security.core.context.SecurityContext;
 /** Lets people change their own passwords. */
 public final class HoldfastPasswords {
   private final PasswordLogins logins;
-  private final PrincipalAccounts accounts;
+  private final SessionOwners owners;
 
-  HoldfastPasswords(PasswordLogins logins, PrincipalAccounts accounts) {
-    this.accounts = accounts;
+  HoldfastPasswords(PasswordLogins logins, SessionOwners owners) {
+    this.owners = owners;
     this.logins = logins;
   }
 
@@ -40,7 +41,7 @@ public final class HoldfastPasswords {
         request.getUserPrincipal() instanceof Authentication login
             && login.getPrincipal() instanceof HoldfastUser;
     String id =
-        (isId ? Optional.of(name) : accounts.accountOf(name))
+        (isId ? Optional.of(name) : owners.named(name).map(Account::getAccountId))
             .orElseThrow(() -> new AccessDeniedException("the principal has no account"));
     var stored = logins.change(id, oldPassword, newPassword);
     if (session != null

@@ -62,8 +62,9 @@ public record HoldfastProperties(
    * HTTP sessions.
    *
    * @param enabled Whether sessions are kept in Holdfast.
-   * @param collection A collection with unique keys.
-   * @param guestAccount The account that has the anonymous sessions. The starter creates it.
+   * @param collection A collection with unique keys. Sessions without an account are in the realm's
+   *     collection whose name is this one and "_guests".
+   * @param guestAccount The account that stands in until the realm's collection is declared.
    * @param surviveLockout Whether sessions go on while wrong passwords have locked the account.
    * @param allowedClasses Further classes that sessions may contain, such as com.shop.Cart or
    *     com.shop.cart.*.
@@ -73,7 +74,12 @@ public record HoldfastProperties(
       @DefaultValue("sessions") String collection,
       @DefaultValue("spring-guests") String guestAccount,
       boolean surviveLockout,
-      @DefaultValue List<String> allowedClasses) {}
+      @DefaultValue List<String> allowedClasses) {
+    /** Applications with separate collections must not share the sessions of guests either. */
+    String guestCollection() {
+      return collection + "_guests";
+    }
+  }
 
   Settings settings() {
     Settings settings = new Settings();

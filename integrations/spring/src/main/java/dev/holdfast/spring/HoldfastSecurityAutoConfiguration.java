@@ -45,13 +45,17 @@ public class HoldfastSecurityAutoConfiguration {
   @Bean
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
   HoldfastPasswords holdfastPasswords(PasswordLogins logins, SessionOwners owners) {
-    return new HoldfastPasswords(logins, owners.accounts());
+    return new HoldfastPasswords(logins, owners);
   }
 
   @Bean
   static CheckedProviders holdfastCheckedProviders(
-      ObjectProvider<PasswordLogins> logins, ObjectProvider<SessionOwners> owners) {
+      ObjectProvider<PasswordLogins> logins,
+      ObjectProvider<SessionOwners> owners,
+      ObjectProvider<HoldfastSessionRepository> sessions) {
     return new CheckedProviders(
-        SingletonSupplier.of(logins::getObject), SingletonSupplier.of(owners::getObject));
+        SingletonSupplier.of(logins::getObject),
+        SingletonSupplier.of(owners::getObject),
+        sessions::getIfAvailable);
   }
 }

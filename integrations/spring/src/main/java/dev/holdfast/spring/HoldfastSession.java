@@ -3,6 +3,7 @@ package dev.holdfast.spring;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.HashSet;
+import java.util.Optional;
 import java.util.Set;
 import org.springframework.session.MapSession;
 import org.springframework.session.Session;
@@ -11,12 +12,12 @@ import org.springframework.session.Session;
 public final class HoldfastSession implements Session {
   /** The item that this copy is based on, and its account's revision at the last check. */
   record Stored(
-      String accountId,
+      String owner,
       String key,
       String etag,
       Instant accessTime,
       long revision,
-      boolean hasPrincipal) {}
+      Optional<String> principal) {}
 
   /** The longest life of an item. */
   private static final Duration TTL_MAX = Duration.ofDays(3_650);
@@ -59,6 +60,10 @@ public final class HoldfastSession implements Session {
     changed.clear();
     hasNewInterval = false;
     hasNewRevision = false;
+  }
+
+  synchronized void setId(String id) {
+    values.setId(id);
   }
 
   /** Takes over what another request has saved, except for what this one has changed. */

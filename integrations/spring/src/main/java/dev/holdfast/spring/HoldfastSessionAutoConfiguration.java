@@ -61,7 +61,7 @@ public class HoldfastSessionAutoConfiguration {
             .or(() -> seconds(environment, "server.servlet.session.timeout"))
             .orElse(MapSession.DEFAULT_MAX_INACTIVE_INTERVAL);
     var sessions = new HoldfastSessionRepository(owners, timeout, loader.getClassLoader());
-    sessions.checkCollection();
+    sessions.items().check();
     return sessions;
   }
 

@@ -6,29 +6,29 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
 import dev.holdfast.Items;
-import dev.holdfast.OwnedItem;
 import dev.holdfast.Transaction;
 import dev.holdfast.passwords.Hashing;
 import dev.holdfast.spring.HoldfastSession.Stored;
+import dev.holdfast.v1.Account;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.LinkedHashSet;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.regex.Pattern;
 import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.session.MapSession;
 
 /**
  * Keeps each session as an item whose unique key is the hash of the session's ID.
  *
- * <p>The item belongs to the principal's account, or else to the guest account. Only the first save
- * or a login creates it. Every other one needs the item's etag, so no save brings back a session
- * that has ended. A new ID or owner moves the item in one transaction.
+ * <p>The item belongs to the principal's account, or else to the realm. Only the first save or a
+ * login creates it. Every other one needs the item's etag, so no save brings back a session that
+ * has ended. A new ID or owner moves the item in one transaction.
  *
  * <p>A principal without an account also has an empty item for each session, as an index.
  */
@@ -36,6 +36,11 @@ public final class HoldfastSessionRepository
     implements FindByIndexNameSessionRepository<HoldfastSession> {
   /** This and a key stand for the ID of a listed session, which is not stored. */
   static final String HANDLE = "listed-";
+
+  /** Begins the ID and the key of a grant of {@link CheckedCookies}. */
+  static final String REMEMBERED = "remembered/";
+
+  private static final Pattern LISTED = Pattern.compile(HANDLE + "[0-9a-f]{64}");
 
   private static final System.Logger LOG =
       System.getLogger(HoldfastSessionRepository.class.getName());
@@ -52,27 +57,26 @@ public final class HoldfastSessionRepository
   /** A save loses a round only if another save of the same session has won it. */
   private static final int ROUNDS_MAX = 100;
 
+  /** An account or the realm, and the revision up to which the session is checked. */
+  private record Owner(String id, long revision) {}
+
   private final Holdfast holdfast;
-  private final HoldfastProperties.Sessions properties;
   private final Duration timeout;
-  private final Items items;
+  private final SessionItems items;
   private final SessionCodec codec;
-  private final GuestAccount guests;
   private final SessionOwners owners;
 
   HoldfastSessionRepository(SessionOwners owners, Duration timeout, ClassLoader loader) {
     holdfast = owners.holdfast();
-    properties = owners.properties();
     this.owners = owners;
     this.timeout = timeout;
-    items = holdfast.items(properties.collection());
-    codec = new SessionCodec(properties.allowedClasses(), loader);
-    guests = new GuestAccount(holdfast, properties.guestAccount());
+    items = new SessionItems(holdfast, owners.properties());
+    codec = new SessionCodec(owners.properties().allowedClasses(), loader);
   }
 
-  /** Ends all sessions of an account, in all processes. */
+  /** Ends all sessions of an account and its cookies for "remember me", in all processes. */
   public void logOutEverywhere(String accountId) {
-    CurrentRequest.get().run(() -> items.clear(accountId));
+    CurrentRequest.get().run(() -> items.ofAccounts().clear(accountId));
   }
 
   @Override
@@ -85,8 +89,9 @@ public final class HoldfastSessionRepository
   @Override
   public HoldfastSession findById(String id) {
     CurrentRequest request = CurrentRequest.get();
-    request.sessionIds.putIfAbsent(keyOf(id), id);
-    return request.call(() -> find(id, keyOf(id)));
+    String key = keyOf(id);
+    request.sessionIds.putIfAbsent(key, id);
+    return request.call(() -> find(id, key));
   }
 
   /**
@@ -102,33 +107,36 @@ public final class HoldfastSessionRepository
 
   @Override
   public void deleteById(String id) {
-    CurrentRequest.get().run(() -> items.delete(Items.ANY_ACCOUNT, keyOf(id)));
+    CurrentRequest.get().run(() -> items.delete(keyOf(id)));
   }
 
   @Override
   public void save(HoldfastSession session) {
+    CurrentRequest request = CurrentRequest.get();
     synchronized (session) {
-      CurrentRequest.get().run(() -> store(session));
+      request.run(() -> store(session));
+    }
+    // Whatever has ended the grant during this request could not yet end the session.
+    String grantId = isInternal(session.getId()) ? null : request.grantId.getAndSet(null);
+    if (grantId != null && findById(grantId) == null) {
+      deleteById(session.getId());
     }
   }
 
-  /** A wrong setting stops the application's start. An outage does not. */
-  void checkCollection() {
-    try {
-      items.lookup(keyOf(""));
-    } catch (HoldfastException.Unavailable away) {
-      LOG.log(Level.WARNING, "cannot check the collection of sessions: " + away.getMessage());
-    } catch (HoldfastException.Invalid wrong) {
-      throw new IllegalStateException(
-          "holdfast.session.collection: "
-              + properties.collection()
-              + " must be declared with --unique-keys true",
-          wrong);
-    }
+  SessionItems items() {
+    return items;
+  }
+
+  /** Whether this ID must not work as a session's cookie. */
+  static boolean isInternal(String id) {
+    return id.startsWith(HANDLE) || id.startsWith(REMEMBERED);
   }
 
   static String keyOf(String id) {
-    return id.matches(HANDLE + "[0-9a-f]{64}") ? id.substring(HANDLE.length()) : hashOf(id);
+    if (id.startsWith(REMEMBERED)) {
+      return REMEMBERED + hashOf(id);
+    }
+    return LISTED.matcher(id).matches() ? id.substring(HANDLE.length()) : hashOf(id);
   }
 
   private static String hashOf(String text) {
@@ -141,17 +149,15 @@ public final class HoldfastSessionRepository
   }
 
   private Map<String, HoldfastSession> list(String principal) {
-    guests.prepare();
     String index = indexOf(principal);
     Set<String> keys = new LinkedHashSet<>();
-    items
-        .list(properties.guestAccount(), index)
-        .forEach(entry -> keys.add(entry.key().substring(index.length())));
+    items.guestKeys(index).forEach(entry -> keys.add(entry.substring(index.length())));
     owners
         .ofPrincipal(principal)
-        .flatMap(owner -> items.list(owner, ""))
+        .flatMap(owner -> items.of(owner).list(owner, ""))
         .map(Item::key)
         .forEach(keys::add);
+    keys.removeIf(key -> key.startsWith(REMEMBERED));
     Map<String, HoldfastSession> all = new HashMap<>();
     for (String key : keys) {
       String id = CurrentRequest.get().sessionIds.getOrDefault(key, HANDLE + key);
@@ -164,32 +170,27 @@ public final class HoldfastSessionRepository
   }
 
   private HoldfastSession find(String id, String key) {
-    OwnedItem found = items.lookup(key).orElse(null);
+    SessionItems.Found found = items.find(key).orElse(null);
     if (found == null) {
       return null;
     }
     SessionCodec.Decoded decoded;
     try {
-      decoded = codec.decode(id, found.item().data());
+      decoded = codec.decode(id, found.data());
     } catch (IOException unreadable) {
-      LOG.log(Level.WARNING, "cannot read a session of " + found.accountId() + ": " + unreadable);
+      LOG.log(Level.WARNING, "cannot read a session of " + found.owner() + ": " + unreadable);
       return null;
     }
     MapSession values = decoded.values();
-    // The owner differs if a merge has moved the item, or if a guest has got an account.
-    Optional<Long> revision =
-        owners.of(values, found.accountId()).equals(found.accountId())
-            ? owners.check(found, decoded)
-            : Optional.empty();
+    Optional<Long> revision = owners.check(found.owner(), decoded);
     if (revision.isEmpty()) {
-      items.delete(Items.ANY_ACCOUNT, key);
+      items.of(found.owner()).delete(Items.ANY_ACCOUNT, key);
       return null;
     }
-    Instant time = found.item().updateTime();
-    values.setLastAccessedTime(time);
-    boolean hasPrincipal = SessionOwners.principalOf(values).isPresent();
+    values.setLastAccessedTime(found.time());
+    var principal = SessionOwners.principalOf(values);
     var stored =
-        new Stored(found.accountId(), key, found.item().etag(), time, revision.get(), hasPrincipal);
+        new Stored(found.owner(), key, found.etag(), found.time(), revision.get(), principal);
     var session = new HoldfastSession(values, stored);
     if (revision.get() != decoded.revision()) {
       session.markNewRevision();
@@ -199,14 +200,19 @@ public final class HoldfastSessionRepository
 
   /** Writes again after each conflict, unless the session has ended. */
   private void store(HoldfastSession session) {
-    for (int round = 1; ; round++) {
+    for (int round = 1; needsWrite(session); round++) {
       Stored old = session.stored();
-      String owner = owners.of(session, old == null ? null : old.accountId());
+      Owner owner = ownerOf(session);
       try {
-        write(session, owner);
+        write(session, owner.id(), owner.revision());
         return;
+      } catch (HoldfastException.Invalid refused) {
+        if (old != null || !owner.id().equals(SessionOwners.REALM) || !items.wasDropped()) {
+          throw refused;
+        }
+        continue;
       } catch (HoldfastException refused) {
-        if (BARRED.contains(refused.reason()) && (old != null || !owners.isGuest(owner))) {
+        if (BARRED.contains(refused.reason()) && (old != null || !owners.isGuest(owner.id()))) {
           break;
         }
         if (!OVERTAKEN.contains(refused.reason()) || round == ROUNDS_MAX) {
@@ -229,38 +235,68 @@ public final class HoldfastSessionRepository
   }
 
   private static boolean isNewLogin(HoldfastSession session) {
-    return !session.stored().hasPrincipal()
+    return session.stored().principal().isEmpty()
         && SessionOwners.principalOf(session).isPresent()
         && !session.stored().key().equals(keyOf(session.getId()));
   }
 
-  private void write(HoldfastSession session, String owner) {
+  private boolean needsWrite(HoldfastSession session) {
+    Stored old = session.stored();
+    if (old == null || session.isChanged() || !isSameLogin(session)) {
+      return true;
+    }
+    Duration pause = ttl(session, old.owner()).dividedBy(EXTENSIONS_MAX);
+    // The request may have created the principal's account.
+    return session.getLastAccessedTime().isAfter(old.accessTime().plus(pause))
+        || owners.isGuest(old.owner()) && owners.of(session).isPresent();
+  }
+
+  private static boolean isSameLogin(HoldfastSession session) {
+    return session.stored().key().equals(keyOf(session.getId()))
+        && session.stored().principal().equals(SessionOwners.principalOf(session));
+  }
+
+  private Owner ownerOf(HoldfastSession session) {
+    Stored old = session.stored();
+    if (old != null && !owners.isGuest(old.owner()) && isSameLogin(session)) {
+      return new Owner(old.owner(), old.revision());
+    }
+    Account account = owners.of(session).orElse(null);
+    if (account == null) {
+      return new Owner(items.guestOwner(), 0);
+    }
+    boolean stays = old != null && old.owner().equals(account.getAccountId());
+    return new Owner(account.getAccountId(), stays ? old.revision() : account.getRevision());
+  }
+
+  private static Duration ttl(HoldfastSession session, String owner) {
+    Duration asked = HoldfastSession.ttl(session);
+    return owner.equals(SessionOwners.REALM) && asked.compareTo(SessionItems.GUEST_TTL_MAX) > 0
+        ? SessionItems.GUEST_TTL_MAX
+        : asked;
+  }
+
+  private void write(HoldfastSession session, String owner, long revision) {
     Stored old = session.stored();
     String key = keyOf(session.getId());
-    Duration ttl = HoldfastSession.ttl(session);
-    Items expiring = items.expiringAfter(ttl);
-    Instant now = session.getLastAccessedTime();
-    boolean hasNewOwner = old == null || !old.accountId().equals(owner);
-    long revision = hasNewOwner ? owners.revisionOf(owner) : old.revision();
+    Duration ttl = ttl(session, owner);
+    Items expiring = items.of(owner).expiringAfter(ttl);
     Transaction write = holdfast.transaction();
-    if (hasNewOwner || !old.key().equals(key)) {
+    if (old == null || !old.owner().equals(owner) || !old.key().equals(key)) {
       if (old != null) {
-        write.delete(items.ifMatch(old.etag()), old.accountId(), old.key());
+        write.delete(items.of(old.owner()).ifMatch(old.etag()), old.owner(), old.key());
       }
       write.put(expiring, owner, key, codec.encode(session, revision));
     } else if (session.isChanged()) {
       write.replace(expiring.ifMatch(old.etag()), owner, key, codec.encode(session, revision));
-    } else if (now.isAfter(old.accessTime().plus(ttl.dividedBy(EXTENSIONS_MAX)))) {
-      write.touch(items.ifMatch(old.etag()), owner, key, ttl);
     } else {
-      return;
+      write.touch(expiring.ifMatch(old.etag()), owner, key, ttl);
     }
     Optional<String> principal = SessionOwners.principalOf(session);
     if (owners.isGuest(owner)) {
-      guests.prepare();
       principal.ifPresent(name -> write.put(expiring, owner, indexOf(name) + key, new byte[0]));
     }
     String etag = write.commit().itemEtags().get(owner);
-    session.saved(new Stored(owner, key, etag, now, revision, principal.isPresent()));
+    session.saved(new Stored(owner, key, etag, session.getLastAccessedTime(), revision, principal));
   }
 }

@@ -1,10 +1,12 @@
 package dev.holdfast.spring;
 
+import com.google.protobuf.Duration;
 import com.google.protobuf.FieldMask;
 import dev.holdfast.Holdfast;
 import dev.holdfast.Settings;
 import dev.holdfast.junit.TestNode;
 import dev.holdfast.v1.Collection;
+import dev.holdfast.v1.CollectionOwner;
 import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.RealmServiceGrpc;
 import java.util.Optional;
@@ -18,7 +20,7 @@ import org.springframework.boot.testcontainers.service.connection.ServiceConnect
 import org.springframework.context.annotation.Bean;
 
 /**
- * Connects a test to its {@link TestNode} bean, in a new realm that has the collection of sessions.
+ * Connects a test to its {@link TestNode} bean, in a new realm with the collections of sessions.
  * Spring Boot itself follows {@link ServiceConnection} only for containers.
  */
 @AutoConfiguration(before = HoldfastAutoConfiguration.class)
@@ -44,7 +46,13 @@ public class HoldfastTestNodeAutoConfiguration {
         .setName(holdfast.realmName())
         .getConfigBuilder()
         .putCollections(
-            properties.session().collection(), Collection.newBuilder().setUniqueKeys(true).build());
+            properties.session().collection(), Collection.newBuilder().setUniqueKeys(true).build())
+        .putCollections(
+            properties.session().guestCollection(),
+            Collection.newBuilder()
+                .setOwner(CollectionOwner.COLLECTION_OWNER_REALM)
+                .setTtlMax(Duration.newBuilder().setSeconds(SessionItems.GUEST_TTL_MAX.toSeconds()))
+                .build());
     holdfast.call(RealmServiceGrpc.getCreateRealmMethod(), request.build());
     return holdfast;
   }

@@ -8,6 +8,7 @@ import dev.holdfast.Logins;
 import dev.holdfast.Proof;
 import dev.holdfast.StoredCredential;
 import dev.holdfast.passwords.Passwords;
+import dev.holdfast.v1.Account;
 import java.lang.System.Logger.Level;
 import java.lang.ref.WeakReference;
 import java.time.Duration;
@@ -64,17 +65,22 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   }
 
   /**
-   * Checks the password of a user that the application has loaded. Returns false if that user has
-   * no password in Holdfast. The hash stays, because the application's encoder may need its form.
+   * Refuses a user that the application has loaded, if its account would be refused. The hash
+   * stays, because the application's encoder may need its form.
+   *
+   * <p>Returns whether the user has the account's hash. If not, it is an old copy or a namesake,
+   * and the password must also match its own hash.
    */
-  boolean checkIfAccount(UserDetails user, UsernamePasswordAuthenticationToken request) {
+  boolean checkIfAccount(
+      UserDetails user, UsernamePasswordAuthenticationToken request, SessionOwners owners) {
     return decide(
         () -> {
-          LoginRecord login = accountOf(user, request.getName()).orElse(null);
-          if (login == null) {
-            return Optional.of(false);
+          LoginRecord login = withHashOf(user, request.getName()).orElse(null);
+          if (login != null) {
+            return Optional.of(true).filter(same -> admits(login, request) && succeeds(login));
           }
-          return Optional.of(true).filter(known -> admits(login, request) && succeeds(login));
+          Account named = owners.named(user.getUsername()).orElse(null);
+          return Optional.of(false).filter(same -> named == null || allowsCopy(named, request));
         });
   }
 
@@ -138,15 +144,19 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
         .map(now -> new HoldfastUser(login.account(), granted, now));
   }
 
-  /**
-   * Anybody can sign up with the name of a user of another store. So a name that is not the
-   * account's ID counts only together with the account's hash.
-   */
-  private Optional<LoginRecord> accountOf(UserDetails user, String typed) {
+  /** An active account without a password leaves the check to the application's store. */
+  private boolean allowsCopy(Account account, Authentication request) {
+    LoginRecord login = byId(holdfast.logins().withAccount(), account.getAccountId()).orElse(null);
+    return login != null && login.isActive() && login.password().isEmpty()
+        || admits(login, request) && succeeds(login);
+  }
+
+  /** Anybody can sign up with the name of a user of another store, so only the hash is proof. */
+  private Optional<LoginRecord> withHashOf(UserDetails user, String typed) {
     Logins logins = holdfast.logins().withAccount();
     String hash = withoutEncoder(Objects.toString(user.getPassword(), ""));
     return byId(logins, user.getUsername())
-        .filter(login -> login.password().isPresent())
+        .filter(login -> hasHash(login, hash))
         .or(() -> logins.find(user.getUsername()).filter(login -> hasHash(login, hash)))
         .or(() -> logins.find(typed).filter(login -> hasHash(login, hash)))
         .or(() -> byId(logins, typed).filter(login -> hasHash(login, hash)));

@@ -22,6 +22,7 @@ import org.springframework.security.core.AuthenticationException;
 import org.springframework.security.core.CredentialsContainer;
 import org.springframework.session.MapSession;
 import org.springframework.session.Session;
+import org.springframework.util.ClassUtils;
 
 /**
  * The stored form of a session: a format byte, two times, the attributes, and a revision of its
@@ -38,15 +39,38 @@ final class SessionCodec {
 
   private static final Map<String, String> ALLOWED =
       Map.ofEntries(
-          Map.entry("java.", "lang.* math.* time.** net.URI net.URL sql.Date sql.Time*"),
-          Map.entry("java.util.", "* concurrent.**"),
+          Map.entry(
+              "java.lang.",
+              "Boolean Byte Character Double Enum Float Integer Long Number Object Short String"
+                  + " String$CaseInsensitiveComparator StringBuffer StringBuilder"
+                  + " Exception RuntimeException StackTraceElement Throwable"),
+          Map.entry("java.", "math.* time.* net.URI sql.Date sql.Time sql.Timestamp"),
+          Map.entry(
+              "java.util.",
+              "AbstractMap$Simple* ArrayDeque ArrayList Arrays$ArrayList BitSet Calendar CollSer"
+                  + " Collections$* Comparators$* Currency Date EnumMap EnumSet* GregorianCalendar"
+                  + " HashMap HashSet Hashtable ImmutableCollections$* JumboEnumSet LinkedHashMap"
+                  + " LinkedHashSet LinkedList Locale Map$Entry Properties RegularEnumSet"
+                  + " SimpleTimeZone Stack TimeZone TreeMap TreeSet UUID Vector"),
+          // The locks are part of the stored form of a ConcurrentHashMap.
+          Map.entry(
+              "java.util.concurrent.",
+              "Concurrent* CopyOnWriteArray* atomic.AtomicBoolean atomic.AtomicInteger"
+                  + " atomic.AtomicLong atomic.AtomicReference locks.AbstractOwnableSynchronizer"
+                  + " locks.AbstractQueuedSynchronizer locks.ReentrantLock*"),
+          Map.entry(
+              "org.springframework.security.",
+              "access.* authentication.** authorization.* cas.authentication.* core.**"
+                  + " kerberos.authentication.* ldap.ppolicy.* ldap.userdetails.* oauth2.**"
+                  + " saml2.** web.authentication.** web.csrf.* web.savedrequest.*"
+                  + " web.webauthn.api.* web.webauthn.authentication.*"),
           Map.entry("jakarta.validation.", "constraints.Pattern$Flag"),
           Map.entry("org.hibernate.validator.", "constraints.**"),
           Map.entry("sun.util.calendar.", "ZoneInfo"),
           Map.entry("net.minidev.json.", "JSONArray JSONObject"),
           Map.entry(
               "org.springframework.",
-              "context.support.DefaultMessageSourceResolvable security.** validation.**"
+              "context.support.DefaultMessageSourceResolvable validation.**"
                   + " util.LinkedCaseInsensitiveMap* util.LinkedMultiValueMap"
                   + " util.MultiValueMapAdapter web.servlet.FlashMap"
                   + " web.util.HttpSessionMutexListener$Mutex"),
@@ -97,6 +121,10 @@ final class SessionCodec {
     }
     ALLOWED.forEach(
         (prefix, names) -> Stream.of(names.split(" ")).map(prefix::concat).forEach(patterns::add));
+    // Hashing a URL asks DNS for its host. But Spring keeps the issuer of a token as a URL.
+    if (ClassUtils.isPresent("org.springframework.security.oauth2.core.ClaimAccessor", loader)) {
+      patterns.add("java.net.URL");
+    }
     filter = ObjectInputFilter.Config.createFilter(String.join(";", patterns) + ";!*");
     this.loader = loader;
   }

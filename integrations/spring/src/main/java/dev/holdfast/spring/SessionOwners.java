@@ -2,27 +2,44 @@ package dev.holdfast.spring;
 
 import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
 
+import dev.holdfast.Accounts;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.Items;
 import dev.holdfast.MergeCheck;
-import dev.holdfast.OwnedItem;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountServiceGrpc;
 import dev.holdfast.v1.AccountState;
+import dev.holdfast.v1.CheckIdentifierRequest;
 import dev.holdfast.v1.GetAccountRequest;
+import dev.holdfast.v1.IdentifierServiceGrpc;
 import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Predicate;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.springframework.security.core.context.SecurityContext;
 import org.springframework.session.PrincipalNameIndexResolver;
 import org.springframework.session.Session;
 
-/** Decides which account has a session, and whether that account still allows it. */
+/**
+ * Decides which account a principal has, and whether that account still allows its sessions.
+ *
+ * <p>A name can match an account by chance. So a match only adds checks, and never admits anybody.
+ *
+ * @param accounts the application's bean, or null
+ * @param isInMemory whether a name is that of a user in the application's configuration
+ */
 record SessionOwners(
-    Holdfast holdfast, HoldfastProperties.Sessions properties, PrincipalAccounts accounts) {
-  static final PrincipalAccounts BY_NAME = name -> Optional.of(name.replaceFirst("^f:[^:]+:", ""));
+    Holdfast holdfast,
+    HoldfastProperties.Sessions properties,
+    PrincipalAccounts accounts,
+    Predicate<String> isInMemory) {
+  /** The owner of the items without an account. */
+  static final String REALM = Items.NO_ACCOUNT;
 
+  private static final Pattern KEYCLOAK = Pattern.compile("^f:[^:]+:");
   private static final PrincipalNameIndexResolver<Session> NAMES =
       new PrincipalNameIndexResolver<>();
 
@@ -30,54 +47,92 @@ record SessionOwners(
     return Optional.ofNullable(NAMES.resolveIndexValueFor(session));
   }
 
-  boolean isGuest(String owner) {
-    return owner.equals(properties.guestAccount());
+  /** The ID in a name that begins with {@code realms/R/accounts/ID}. */
+  static String idIn(String name) {
+    return name.split("/")[3];
   }
 
-  /** The principal's account, or else the guest account. {@code known} exists, or is null. */
-  String of(Session session, String known) {
+  /**
+   * Reads an account's ID, state, revision and further fields. A purged account is found too, so
+   * that its principal does not pass for a guest.
+   */
+  static Optional<Account> read(Holdfast holdfast, String id, String... further) {
+    try {
+      var request = GetAccountRequest.newBuilder().setName(holdfast.accountName(id));
+      request
+          .getReadMaskBuilder()
+          .addAllPaths(List.of("account_id", "state", "revision"))
+          .addAllPaths(List.of(further));
+      return Optional.of(
+          holdfast.call(AccountServiceGrpc.getGetAccountMethod(), request.build()).getAccount());
+    } catch (IllegalArgumentException noId) {
+      return Optional.empty();
+    } catch (HoldfastException refused) {
+      var purged = Account.newBuilder().setState(AccountState.ACCOUNT_STATE_DELETED);
+      return switch (refused.reason()) {
+        case "ACCOUNT_NOT_FOUND", "INVALID_FIELD" -> Optional.empty();
+        case "ACCOUNT_PURGED" -> Optional.of(purged.setAccountId(id).build());
+        default -> throw refused;
+      };
+    }
+  }
+
+  boolean isGuest(String owner) {
+    return owner.equals(REALM) || owner.equals(properties.guestAccount());
+  }
+
+  /** The account of the session's principal. Empty for a guest. */
+  Optional<Account> of(Session session) {
+    // A restore can lose the account of a HoldfastUser, who must not become a guest then.
     return userOf(session)
         .map(HoldfastUser::getUsername)
-        .or(
-            () ->
-                principalOf(session)
-                    .flatMap(accounts::accountOf)
-                    .flatMap(id -> id.equals(known) ? Optional.of(id) : existing(id)))
-        .orElse(properties.guestAccount());
+        .map(id -> byId(id).orElseGet(() -> Account.newBuilder().setAccountId(id).build()))
+        .or(() -> principalOf(session).flatMap(this::named));
   }
 
-  /** The accounts of people that may have sessions of this principal. */
+  /** The account of a principal that is no {@link HoldfastUser}. */
+  Optional<Account> named(String name) {
+    return accounts != null
+        ? accounts.accountOf(name).flatMap(this::byId)
+        : byId(KEYCLOAK.matcher(name).replaceFirst("")).or(() -> byIdentifier(name));
+  }
+
+  /** The accounts that may have sessions of this principal. */
   Stream<String> ofPrincipal(String name) {
-    return Stream.concat(Stream.of(name), accounts.accountOf(name).stream())
-        .distinct()
-        .flatMap(id -> existing(id).stream())
-        .flatMap(id -> holdfast.accounts().get(id).stream())
-        .filter(account -> account.getState() != AccountState.ACCOUNT_STATE_MERGED)
-        .map(Account::getAccountId)
-        .filter(id -> !isGuest(id));
+    // The name of a HoldfastUser is an ID, whatever the application's bean says.
+    Stream<Account> all =
+        accounts == null
+            ? named(name).stream()
+            : Stream.concat(Stream.of(name), accounts.accountOf(name).stream())
+                .distinct()
+                .flatMap(id -> byId(id).stream());
+    return all.filter(account -> account.getState() != AccountState.ACCOUNT_STATE_MERGED)
+        .filter(account -> account.getState() != AccountState.ACCOUNT_STATE_DELETED)
+        .map(Account::getAccountId);
   }
 
   /** Whether the principal has an account that allows no session. */
   boolean isBarred(String name) {
-    return accounts.accountOf(name).flatMap(this::existing).filter(id -> !mayGoOn(id)).isPresent();
+    return named(name).filter(account -> !mayGoOn(account)).isPresent();
   }
 
-  /** 0 for the guest account, and for one that is absent or purged. */
-  long revisionOf(String owner) {
-    return isGuest(owner) ? 0 : holdfast.accounts().get(owner).map(Account::getRevision).orElse(0L);
-  }
-
-  /** Returns the account's revision, or nothing if the session must end. */
-  Optional<Long> check(OwnedItem found, SessionCodec.Decoded session) {
+  /** Returns the account's revision, 0 for a guest, or nothing if the session must end. */
+  Optional<Long> check(String owner, SessionCodec.Decoded session) {
+    Account account = of(session.values()).orElse(null);
+    if (account == null) {
+      return Optional.of(0L).filter(none -> isGuest(owner));
+    }
+    // The owner differs if a merge has moved the item, or if a guest has got an account.
     // Each read checks the password, so a reset needs no second write that could fail.
-    if (!(found.isActive() || properties.surviveLockout() && mayGoOn(found.accountId()))
+    if (!account.getAccountId().equals(owner)
+        || !mayGoOn(account)
         || userOf(session.values()).filter(user -> user.hasStalePassword(holdfast)).isPresent()) {
       return Optional.empty();
     }
-    if (isGuest(found.accountId())) {
-      return Optional.of(0L);
+    if (account.getRevision() == session.revision()) {
+      return Optional.of(session.revision());
     }
-    MergeCheck check = MergeCheck.since(holdfast, found.accountId(), session.revision());
+    MergeCheck check = MergeCheck.since(holdfast, owner, session.revision());
     // A session of release 0.4.0 has only its time of creation to go by.
     Instant known = session.revision() > 0 ? Instant.MIN : session.values().getCreationTime();
     return check.undoneBy().filter(time -> !time.isBefore(known)).isPresent()
@@ -85,20 +140,23 @@ record SessionOwners(
         : Optional.of(check.revision());
   }
 
-  /** A purged account exists too, so that its principal does not pass for a guest. */
-  private Optional<String> existing(String id) {
-    try {
-      var request = GetAccountRequest.newBuilder().setName(holdfast.accountName(id)).build();
-      var found = holdfast.call(AccountServiceGrpc.getGetAccountMethod(), request);
-      return Optional.of(found.getAccount().getAccountId());
-    } catch (IllegalArgumentException noId) {
+  private Optional<Account> byId(String id) {
+    return read(holdfast, id).filter(account -> !isGuest(account.getAccountId()));
+  }
+
+  /** Unlike a lookup, this finds a purged account for as long as the quarantine lasts. */
+  private Optional<Account> byIdentifier(String name) {
+    // Nobody may lock out a configured administrator by signing up with that name.
+    if (isInMemory.test(name)) {
       return Optional.empty();
-    } catch (HoldfastException refused) {
-      return switch (refused.reason()) {
-        case "ACCOUNT_NOT_FOUND", "INVALID_FIELD" -> Optional.empty();
-        case "ACCOUNT_PURGED" -> Optional.of(id);
-        default -> throw refused;
-      };
+    }
+    var request = CheckIdentifierRequest.newBuilder().setParent(holdfast.realmName());
+    request.getIdentifierBuilder().setKind(Accounts.kindOf(name)).setValue(name);
+    try {
+      var found = holdfast.call(IdentifierServiceGrpc.getCheckIdentifierMethod(), request.build());
+      return found.getName().isEmpty() ? Optional.empty() : byId(idIn(found.getName()));
+    } catch (HoldfastException.Invalid noIdentifier) {
+      return Optional.empty();
     }
   }
 
@@ -110,7 +168,12 @@ record SessionOwners(
         : Optional.empty();
   }
 
-  private boolean mayGoOn(String id) {
+  private boolean mayGoOn(Account account) {
+    return account.getState() == AccountState.ACCOUNT_STATE_ACTIVE
+        || properties.surviveLockout() && isAtMostLockedOut(account.getAccountId());
+  }
+
+  private boolean isAtMostLockedOut(String id) {
     return holdfast
         .logins()
         .only()
@@ -118,8 +181,7 @@ record SessionOwners(
         .filter(
             now ->
                 now.isActive()
-                    || properties.surviveLockout()
-                        && now.state() == AccountState.ACCOUNT_STATE_SUSPENDED
+                    || now.state() == AccountState.ACCOUNT_STATE_SUSPENDED
                         && now.restrictions().equals(List.of("login_failures")))
         .isPresent();
   }

@@ -24,6 +24,7 @@ import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.context.annotation.ImportCandidates;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.security.oauth2.client.registration.InMemoryClientRegistrationRepository;
 
 /** Gives the same events to the {@link Library} on Spring's JDBC stores and on the starter. */
@@ -78,12 +79,16 @@ class ControlTest extends WithNode {
   @Test
   void theStarterDiffersFromJdbcOnlyByAdmittingLess() throws Exception {
     start(Library.OnJdbc.class);
-    Map<String, Object> expected = events();
+    Map<String, Object> expected =
+        events(() -> site.getBean(JdbcTemplate.class).update("UPDATE users SET enabled = false"));
     site.close();
     assertEquals("in", expected.put("another device after a new password", "out"));
     assertEquals("in", expected.put("a listed ID as a cookie", "out"));
+    assertEquals("in", expected.put("a session after a ban", "out"));
+    assertEquals("", expected.put("a large value", "status 500"));
+    assertEquals("", expected.put("a class that is not listed", "status 500"));
     start(Library.OnHoldfast.class, "holdfast.endpoints=" + node.endpoint(), "holdfast.timeout=1m");
-    assertEquals(expected, events());
+    assertEquals(expected, events(() -> holdfast.accounts().restrict("ada", "fraud")));
   }
 
   @Test
@@ -104,7 +109,7 @@ class ControlTest extends WithNode {
     }
   }
 
-  private Map<String, Object> events() throws Exception {
+  private Map<String, Object> events(Runnable ban) throws Exception {
     seen = new LinkedHashMap<>();
     issuer.subject = "town|4711";
     issuer.audience = "another";
@@ -115,6 +120,13 @@ class ControlTest extends WithNode {
       useThreeDevices(login);
     }
     changePassword();
+    seen.put("a large value", new Device().get("/odd?large=true"));
+    seen.put("a class that is not listed", new Device().get("/odd?large=false"));
+    var banned = new Device();
+    assertEquals("in", banned.logIn(ADA + "s"));
+    ban.run();
+    seen.put("a session after a ban", banned.get("/"));
+    assertEquals("out", new Device().logIn(ADA + "s"));
     return seen;
   }
 

@@ -2,6 +2,7 @@ package dev.holdfast.spring;
 
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpSession;
+import java.io.File;
 import java.net.URI;
 import java.security.Principal;
 import java.time.DayOfWeek;
@@ -126,6 +127,11 @@ class Library {
               EnumSet.of(DayOfWeek.MONDAY),
               new ArrayDeque<>(List.of(URI.create("/shelf"))),
               TimeZone.getTimeZone("Europe/Paris")));
+    }
+
+    @GetMapping("/odd")
+    void odd(HttpSession session, boolean large) {
+      session.setAttribute("odd", large ? new byte[300_000] : new File("shelf"));
     }
 
     @GetMapping("/kept")

@@ -4,7 +4,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.holdfast.Factor;
 import dev.holdfast.LoginRecord;
+import dev.holdfast.passwords.Passwords;
 import io.micrometer.observation.ObservationRegistry;
+import jakarta.servlet.Filter;
 import jakarta.servlet.FilterChain;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
@@ -17,8 +19,10 @@ import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -45,11 +49,13 @@ import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.WebAttributes;
+import org.springframework.security.web.access.intercept.AuthorizationFilter;
 import org.springframework.security.web.authentication.AuthenticationConverter;
 import org.springframework.security.web.authentication.AuthenticationFilter;
 import org.springframework.security.web.authentication.AuthenticationSuccessHandler;
 import org.springframework.security.web.authentication.RequestMatcherDelegatingAuthenticationManagerResolver;
 import org.springframework.security.web.authentication.UsernamePasswordAuthenticationFilter;
+import org.springframework.security.web.authentication.rememberme.InMemoryTokenRepositoryImpl;
 
 /** The starter's checks in running applications that have more than the starter's provider. */
 class OwnBeansTest extends WithNode {
@@ -100,6 +106,7 @@ class OwnBeansTest extends WithNode {
 
   private final HttpClient http = HttpClient.newHttpClient();
   private ConfigurableApplicationContext application;
+  private String rememberMe;
 
   @BeforeEach
   void signUp() {
@@ -188,7 +195,7 @@ class OwnBeansTest extends WithNode {
     }
     assertEquals(WRONG, post("ada@example.com", "wrong"));
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
-    // A customer has taken the name of a user of another store. Its session needs an account.
+    // A customer has taken the name of a user of another store. That user's own account counts.
     holdfast.accounts().create("staff", draft -> {});
     holdfast.accounts().create("namesake", draft -> draft.username("staff"));
     holdfast.credentials().setPassword("namesake", BCRYPT);
@@ -231,9 +238,74 @@ class OwnBeansTest extends WithNode {
 
   @Test
   void usersInMemoryAreNoAccounts() throws Exception {
-    var users = new InMemoryUserDetailsManager(user("ada", "{noop}own"));
+    var users = new InMemoryUserDetailsManager(user("ada", "{noop}own"), user("root", BCRYPT));
     start(chain -> chain.userDetailsService(users));
     assertEquals(IN, post("ada", "own"));
+    holdfast.accounts().create("namesake", draft -> draft.username("root"));
+    holdfast.accounts().delete("namesake");
+    assertEquals(IN, post("root", PASSWORD));
+    assertEquals(1, sessions().findByPrincipalName("root").size());
+  }
+
+  @Test
+  void aUserWithAnotherHashNeedsThatAndItsAccount() throws Exception {
+    String copy = "{noop}" + PASSWORD;
+    UserDetailsService users = name -> user(name, name.equals("boss") ? "{noop}own" : copy);
+    var manager = new ProviderManager(new DaoAuthenticationProvider(users));
+    start(chain -> chain.authenticationManager(manager));
+    person("boss", BCRYPT);
+    assertEquals(WRONG, post("boss", PASSWORD));
+    assertEquals(WRONG, post("app@example.com", PASSWORD));
+    assertEquals(IN, post("stranger", PASSWORD));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    holdfast.credentials().setPassword("ada", Passwords.hash("newer"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+    command("account purge ada --reason asked");
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+    assertEquals(WRONG, post("ada", PASSWORD));
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aRememberedCookieEndsLikeASession(boolean isPersistent) throws Throwable {
+    UserDetailsService users = name -> user(name, BCRYPT);
+    var tokens = isPersistent ? new InMemoryTokenRepositoryImpl() : null;
+    Filter page =
+        (request, response, rest) -> {
+          if (request.getParameter("overtaken") != null) {
+            sessions().logOutEverywhere("ada");
+          }
+          response.getWriter().print(((HttpServletRequest) request).getRemoteUser());
+        };
+    start(
+        chain ->
+            chain
+                .userDetailsService(users)
+                .addFilterAfter(page, AuthorizationFilter.class)
+                .rememberMe(
+                    me ->
+                        me.userDetailsService(users).tokenRepository(tokens).alwaysRemember(true)));
+    String ada = "ada@example.com";
+    holdfast.accounts().create("bob", draft -> {});
+    command("account merge ada bob");
+    List<Executable> ends =
+        List.of(
+            () -> command("account unmerge bob"),
+            () -> sessions().logOutEverywhere("ada"),
+            () -> assertEquals(ada, remembered("/?overtaken")),
+            () -> holdfast.credentials().setPassword("ada", Passwords.hash("newer")));
+    for (Executable end : ends) {
+      assertEquals(IN, post(ada, PASSWORD));
+      assertEquals(List.of(ada, ada), List.of(remembered("/"), remembered("/")));
+      assertEquals(3, sessions().findByPrincipalName(ada).size());
+      assertEquals(0, sessions().findByPrincipalName("ada").size());
+      end.execute();
+      assertEquals("null", remembered("/"));
+    }
+  }
+
+  private HoldfastSessionRepository sessions() {
+    return application.getBean(HoldfastSessionRepository.class);
   }
 
   /** Names a user by its account's ID, or by what was typed if that has capitals. */
@@ -284,13 +356,28 @@ class OwnBeansTest extends WithNode {
   }
 
   private String post(String name, String password) throws Exception {
-    String port = application.getEnvironment().getProperty("local.server.port");
-    var request =
-        HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + port + "/login"))
+    String form = "username=" + name + "&password=" + password;
+    return send(
+        to("/login")
             .header("Content-Type", "application/x-www-form-urlencoded")
-            .POST(HttpRequest.BodyPublishers.ofString("username=" + name + "&password=" + password))
-            .build();
-    var response = http.send(request, HttpResponse.BodyHandlers.ofString());
+            .POST(HttpRequest.BodyPublishers.ofString(form)));
+  }
+
+  /** A request that has only the latest cookie for "remember me". */
+  private String remembered(String path) throws Exception {
+    return send(to(path).header("Cookie", rememberMe));
+  }
+
+  private HttpRequest.Builder to(String path) {
+    String port = application.getEnvironment().getProperty("local.server.port");
+    return HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + port + path));
+  }
+
+  private String send(HttpRequest.Builder request) throws Exception {
+    var response = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+    response.headers().allValues("Set-Cookie").stream()
+        .filter(cookie -> cookie.startsWith("remember-me="))
+        .forEach(cookie -> rememberMe = cookie.split(";")[0]);
     assertEquals(200, response.statusCode(), response.body());
     return response.body();
   }

@@ -54,6 +54,7 @@ class SampleIT {
       monitor();
       assertThat(log())
           .contains("(v" + version + ")")
+          .doesNotContain("spring-guests")
           .doesNotContain(
               FIRST, SECOND, "$argon2", "code=", "generated security password", " ERROR ");
     }
@@ -174,7 +175,9 @@ class SampleIT {
     cluster.command("cert", "create-client", "shop.internal");
     cluster.command("access", "set", "ops.internal=operator", "shop.internal=login", "*=");
     String declare = Processes.block(Path.of("../../docs/spring.md"), "sh", "collection set");
-    cluster.command(declare.replace("holdfast ", "").split("[\\s\\\\]+"));
+    for (String line : declare.split("(?<!\\\\)\n")) {
+      cluster.command(line.replace("holdfast ", "").split("[\\s\\\\]+"));
+    }
   }
 
   private void startSample(Processes processes, String version) throws Exception {

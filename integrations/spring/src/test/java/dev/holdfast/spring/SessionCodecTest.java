@@ -9,18 +9,27 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.io.Serializable;
 import java.math.BigDecimal;
+import java.net.URI;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.ZoneId;
+import java.time.ZonedDateTime;
+import java.util.Calendar;
+import java.util.Collections;
+import java.util.Currency;
 import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.PriorityQueue;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.session.MapSession;
 import org.springframework.session.Session;
@@ -65,6 +74,9 @@ class SessionCodecTest {
             BigDecimal.TEN,
             Instant.EPOCH,
             Locale.FRANCE,
+            ZonedDateTime.now(ZoneId.of("Europe/Paris")),
+            Calendar.getInstance(),
+            Collections.synchronizedList(List.of(Currency.getInstance("EUR"))),
             UUID.randomUUID(),
             Map.of("a", Set.of(1.5)),
             new HashMap<>(Map.of('c', true)));
@@ -83,6 +95,17 @@ class SessionCodecTest {
         assertThrows(IllegalArgumentException.class, () -> codec().encode(session, 0)).getMessage();
     assertTrue(why.contains("$Cart is not in holdfast.session.allowed-classes"), why);
     assertEquals(before, CARTS.get());
+  }
+
+  @Test
+  void classesThatSpringDoesNotNeedAreRefused() throws IOException {
+    var plain =
+        new SessionCodec(List.of(), new FilteredClassLoader("org.springframework.security.oauth2"));
+    Object url = URI.create("http://127.0.0.1/").toURL();
+    codec().encode(with(url), 0);
+    for (Object value : List.of(url, new PriorityQueue<>(), new Semaphore(1), new Error())) {
+      assertThrows(IllegalArgumentException.class, () -> plain.encode(with(value), 0));
+    }
   }
 
   @Test

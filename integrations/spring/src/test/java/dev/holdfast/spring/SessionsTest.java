@@ -45,7 +45,7 @@ class SessionsTest extends WithNode {
       session.setAttribute("cart", List.of("tea"));
       sessions.save(session);
       String first = session.getId();
-      assertEquals(1, items("guests").size());
+      assertEquals(1, items("-").size());
       HoldfastSession late = sessions.findById(first);
       if (changesId) {
         session.changeSessionId();
@@ -55,13 +55,14 @@ class SessionsTest extends WithNode {
       sessions.save(late);
       assertEquals(changesId, sessions.findById(first) == null);
       assertEquals(List.of("tea"), sessions.findById(session.getId()).getAttribute("cart"));
-      assertEquals(List.of(), items("guests"));
+      assertEquals(List.of(), items("-"));
       for (Item item : items("ada")) {
         String stored = item.key() + new String(item.data(), UTF_8);
         assertFalse(Stream.of(session.getId(), PASSWORD, "$argon2").anyMatch(stored::contains));
       }
     }
     assertEquals(2, items("ada").size());
+    assertEquals(Optional.empty(), holdfast.accounts().get("guests"));
   }
 
   @Test
@@ -282,18 +283,80 @@ class SessionsTest extends WithNode {
     HoldfastSession large = loggedIn("ada");
     large.setAttribute("large", new byte[70_000]);
     assertThrows(HoldfastException.Invalid.class, () -> sessions.save(large));
+  }
+
+  @Test
+  void noLateSaveBringsAGuestBack() {
+    for (boolean changesId : List.of(true, false)) {
+      HoldfastSession late = of("admin");
+      sessions.deleteById(late.getId());
+      late.setAttribute("late", true);
+      if (changesId) {
+        late.changeSessionId();
+      }
+      sessions.save(late);
+      assertNull(sessions.findById(late.getId()));
+    }
+  }
+
+  @Test
+  void guestsShareAnAccountUntilTheirCollectionIsDeclared() throws Exception {
+    command("collection set old --unique-keys true");
     assertThrows(
-        IllegalStateException.class, () -> repository("ada", false).save(sessions.createSession()));
-    sessions.save(sessions.createSession());
-    holdfast.accounts().delete("guests");
-    assertThrows(HoldfastException.Conflict.class, () -> sessions.save(sessions.createSession()));
+        IllegalStateException.class,
+        () -> repository("old", "ada", false).save(sessions.createSession()));
+    sessions = repository("old", "guests", false);
+    var otherProcess = repository("old", "guests", false);
+    HoldfastSession visitor = sessions.createSession();
+    visitor.setAttribute("cart", "tea");
+    sessions.save(visitor);
+    storeAsRelease040(visitor);
+    HoldfastSession admin = of("admin");
+    assertEquals("guests", otherProcess.findById(admin.getId()).stored().owner());
+
+    command(GUESTS.replace("sessions", "old"));
+    assertEquals("-", otherProcess.findById(of("admin").getId()).stored().owner());
+    assertEquals(2, sessions.findByPrincipalName("admin").size());
+    save(sessions.findById(visitor.getId()), logIn("ada", PASSWORD));
+    admin.setAttribute("moved", true);
+    sessions.save(admin);
+
+    command("account purge guests --reason unused");
+    assertEquals("ada", sessions.findById(visitor.getId()).stored().owner());
+    assertEquals(2, sessions.findByPrincipalName("admin").size());
+  }
+
+  @Test
+  void guestsGoOnGettingSessionsIfTheirCollectionIsDropped() throws Exception {
+    var otherProcess = repository("guests", false);
+    assertNotNull(otherProcess.findById(of("admin").getId()));
+    command("collection drop sessions_guests");
+    assertEquals("guests", otherProcess.findById(of("admin").getId()).stored().owner());
+  }
+
+  @Test
+  void aBanReachesAPrincipalThatIsNamedByAnIdentifier() throws Exception {
+    holdfast.accounts().update("ada", draft -> draft.username("countess"));
+    holdfast.accounts().create("namesake", draft -> draft.username("root"));
+    holdfast.accounts().delete("namesake");
+    assertNotNull(sessions.findById(of("root").getId()));
+    List<String> names = List.of("ADA@example.com", "countess");
+    List<String> ids = names.stream().map(name -> of(name).getId()).toList();
+    names.forEach(name -> assertEquals(1, sessions.findByPrincipalName(name).size()));
+    holdfast.accounts().restrict("ada", "fraud");
+    ids.forEach(id -> assertNull(sessions.findById(id)));
+    command("account purge ada --reason asked");
+    names.forEach(name -> assertNull(sessions.findById(of(name).getId())));
   }
 
   private HoldfastSessionRepository repository(String guests, boolean surviveLockout) {
-    var properties =
-        new HoldfastProperties.Sessions(true, "sessions", guests, surviveLockout, List.of());
+    return repository("sessions", guests, surviveLockout);
+  }
+
+  private HoldfastSessionRepository repository(String name, String guests, boolean surviveLockout) {
+    var properties = new HoldfastProperties.Sessions(true, name, guests, surviveLockout, List.of());
     return new HoldfastSessionRepository(
-        new SessionOwners(holdfast, properties, SessionOwners.BY_NAME),
+        new SessionOwners(holdfast, properties, null, "root"::equals),
         Duration.ofHours(1),
         getClass().getClassLoader());
   }
@@ -317,14 +380,14 @@ class SessionsTest extends WithNode {
 
   /** Cuts off the block with the revision. */
   private void storeAsRelease040(HoldfastSession session) {
-    Items stored = holdfast.items("sessions");
+    Items stored = sessions.items().ofAccounts();
     String key = session.stored().key();
     byte[] data = stored.lookup(key).orElseThrow().item().data();
     stored.replace(Items.ANY_ACCOUNT, key, Arrays.copyOf(data, data.length - 10));
   }
 
   private List<Item> items(String id) {
-    return holdfast.items("sessions").list(id, "").toList();
+    return sessions.items().of(id).list(id, "").toList();
   }
 
   private Instant expiry() {

@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -129,6 +130,31 @@ class StarterTest extends WithNode {
             });
   }
 
+  @Test
+  void theErrorAndTheHealthEntryNameALostGuestAccount() throws Exception {
+    command("collection set old --unique-keys true");
+    application()
+        .withPropertyValues("holdfast.session.collection=old")
+        .run(
+            context -> {
+              var sessions = context.getBean(HoldfastSessionRepository.class);
+              var entry = context.getBean(HealthIndicator.class);
+              assertEquals(Status.UP, entry.health().getStatus());
+              sessions.save(sessions.createSession());
+              String why = "";
+              for (String end : List.of("delete", "purge")) {
+                command("account " + end + " spring-guests --reason mistake");
+                why = (String) entry.health().getDetails().get("error");
+                assertThatThrownBy(() -> sessions.save(sessions.createSession()))
+                    .hasMessage(why)
+                    .hasMessageContaining("spring-guests");
+              }
+              command(why.split("run: holdfast ")[1]);
+              sessions.save(sessions.createSession());
+              assertEquals(Status.UP, entry.health().getStatus());
+            });
+  }
+
   static class OwnNode {
     @Bean
     @ServiceConnection
@@ -147,7 +173,7 @@ class StarterTest extends WithNode {
               var sessions = context.getBean(HoldfastSessionRepository.class);
               var session = sessions.createSession();
               sessions.save(session);
-              assertThat(sessions.findById(session.getId())).isNotNull();
+              assertThat(sessions.findById(session.getId()).stored().owner()).isEqualTo("-");
             });
   }
 

@@ -20,13 +20,15 @@ import org.springframework.security.core.Authentication;
 import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
 
-/** Gives each test a realm with a collection of sessions, and with Ada and her password. */
+/** Gives each test a realm with the collections of sessions, and with Ada and her password. */
 @ExtendWith(HoldfastExtension.class)
 abstract class WithNode {
   static final String PASSWORD = "correct horse";
 
   /** What Spring Security stores by default. */
   static final String BCRYPT = "{bcrypt}" + new BCryptPasswordEncoder(4).encode(PASSWORD);
+
+  static final String GUESTS = "collection set sessions_guests --owner realm --ttl-max 30d";
 
   @TempDir Path directory;
   Holdfast holdfast;
@@ -37,6 +39,7 @@ abstract class WithNode {
     holdfast = client;
     node = running;
     command("collection set sessions --unique-keys true");
+    command(GUESTS);
     person("ada", BCRYPT);
   }
 

@@ -1,0 +1,128 @@
+package dev.holdfast.spring;
+
+import static dev.holdfast.spring.HoldfastSessionRepository.REMEMBERED;
+import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
+
+import dev.holdfast.Factor;
+import dev.holdfast.v1.AccountState;
+import jakarta.servlet.http.Cookie;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.lang.reflect.Method;
+import java.net.HttpCookie;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.Supplier;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.security.web.authentication.RememberMeServices;
+import org.springframework.security.web.authentication.rememberme.AbstractRememberMeServices;
+import org.springframework.util.ReflectionUtils;
+import org.springframework.web.util.WebUtils;
+
+/**
+ * Stores a hidden session, a grant, for each separate cookie for "remember me". The cookie logs in
+ * only while its grant lasts. So whatever ends an account's sessions also ends its cookies.
+ *
+ * @param sessions gives null if the application keeps its sessions elsewhere
+ */
+record CheckedCookies(
+    RememberMeServices original,
+    String name,
+    Supplier<HoldfastSessionRepository> sessions,
+    Supplier<SessionOwners> owners)
+    implements RememberMeServices {
+  static Object ifNeeded(
+      Object services,
+      Supplier<HoldfastSessionRepository> sessions,
+      Supplier<SessionOwners> owners) {
+    if (!(services instanceof AbstractRememberMeServices original)) {
+      return services;
+    }
+    Method getter = ReflectionUtils.findMethod(AbstractRememberMeServices.class, "getCookieName");
+    ReflectionUtils.makeAccessible(getter);
+    String name = (String) ReflectionUtils.invokeMethod(getter, original);
+    return new CheckedCookies(original, name, sessions, owners);
+  }
+
+  @Override
+  public void loginSuccess(
+      HttpServletRequest request, HttpServletResponse response, Authentication login) {
+    List<String> before = List.copyOf(response.getHeaders("Set-Cookie"));
+    original.loginSuccess(request, response, login);
+    newCookie(response, before)
+        .filter(cookie -> sessions.get() != null)
+        .ifPresent(cookie -> save(grantFor(login), cookie));
+  }
+
+  @Override
+  public Authentication autoLogin(HttpServletRequest request, HttpServletResponse response) {
+    Cookie sent = WebUtils.getCookie(request, name);
+    if (sent == null || sessions.get() == null) {
+      return original.autoLogin(request, response);
+    }
+    // This comes first, so that an outage does not use up a persistent token.
+    HoldfastSession grant = sessions.get().findById(REMEMBERED + sent.getValue());
+    // Spring must also see a cookie without a grant, to detect a theft.
+    Authentication login = original.autoLogin(request, response);
+    if (login == null) {
+      return null;
+    }
+    if (grant == null) {
+      original.loginFail(request, response);
+      return null;
+    }
+    newCookie(response, List.of())
+        .ifPresentOrElse(next -> save(grant, next), () -> sessions.get().save(grant));
+    CurrentRequest.get().grantId.set(grant.getId());
+    return login;
+  }
+
+  @Override
+  public void loginFail(HttpServletRequest request, HttpServletResponse response) {
+    original.loginFail(request, response);
+  }
+
+  private HoldfastSession grantFor(Authentication login) {
+    Object principal =
+        login.getPrincipal() instanceof HoldfastUser user
+            ? user
+            : CurrentRequest.get().call(() -> userNamed(login.getName())).orElse(login.getName());
+    HoldfastSession grant = sessions.get().createSession();
+    grant.setAttribute(
+        SPRING_SECURITY_CONTEXT_KEY,
+        new SecurityContextImpl(
+            UsernamePasswordAuthenticationToken.unauthenticated(principal, null)));
+    return grant;
+  }
+
+  /** A {@link HoldfastUser} makes the grant end with the account's password. */
+  private Optional<Object> userNamed(String principal) {
+    SessionOwners all = owners.get();
+    return all.named(principal)
+        .filter(account -> account.getState() != AccountState.ACCOUNT_STATE_DELETED)
+        .flatMap(
+            account ->
+                all.holdfast().credentials().list(account.getAccountId()).stream()
+                    .filter(stored -> stored.factor() instanceof Factor.Password)
+                    .findFirst()
+                    .map(password -> new HoldfastUser(account, List.of(), password)));
+  }
+
+  private void save(HoldfastSession grant, HttpCookie cookie) {
+    long age = cookie.getMaxAge() > 0 ? cookie.getMaxAge() : AbstractRememberMeServices.TWO_WEEKS_S;
+    grant.setId(REMEMBERED + cookie.getValue());
+    grant.setMaxInactiveInterval(Duration.ofSeconds(age));
+    sessions.get().save(grant);
+  }
+
+  private Optional<HttpCookie> newCookie(HttpServletResponse response, List<String> before) {
+    return response.getHeaders("Set-Cookie").stream()
+        .filter(header -> header.startsWith(name + "=") && !before.contains(header))
+        .reduce((earlier, later) -> later)
+        .map(header -> HttpCookie.parse(header).get(0))
+        .filter(cookie -> !cookie.getValue().isEmpty());
+  }
+}
