@@ -124,7 +124,7 @@ pub(crate) fn plan(
             .push(Change::planned(Field::Deletion, None, Some(Value::Pending)));
         edit.leave(&Conflict::Used, |_| blame.is_used);
     }
-    if let Some(conflict) = survey.ties.silent_part(&timeline.id) {
+    if let Some(conflict) = survey.ties.why_kept(&timeline.id) {
         edit.leave(&conflict, |one| one.to == Some(Value::Pending));
     }
     // A hold keeps the new account from being purged.
@@ -314,6 +314,14 @@ impl Blame<'_> {
                 (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),
                 (false, _)
                     if has_expired && !may_take(entry, &change.field) && !any(&asked, &change.field) => {}
+                // A gift card that was spent is as absent as before the job, but not repaired.
+                (false, _)
+                    if change.to.is_none()
+                        && self.has_made(&change.field)
+                        && may_take(entry, &change.field) =>
+                {
+                    self.give_up(change.field.clone(), Conflict::Taken)
+                }
                 (false, _) => {
                     unwound += usize::from(self.by_other(change) && self.tied.contains(&change.field))
                 }
@@ -321,10 +329,18 @@ impl Blame<'_> {
         }
         let is_unwinding = unwound > 0 && unwound == entry.changes.len();
         self.is_used |= (!others.is_empty() && !is_unwinding) || (entry.has_use && own.is_empty());
+        self.give_up_unseen(&own, &others);
+        if entry.events.iter().any(is_merge) {
+            self.contest(&Conflict::Merged, may_move);
+        }
+    }
+
+    /// Gives up the job's changes that no row of the timeline shows.
+    fn give_up_unseen(&mut self, own: &[&Event], others: &[&Event]) {
         for event in own.iter().map(|event| &event.value) {
             // Two changes may have cancelled each other, so that no row shows them.
             for field in named(self.realm, event) {
-                if any(&others, &field) {
+                if any(others, &field) {
                     let name = field.to_string();
                     self.contest(&Conflict::SameEntry, |marked| marked.group() == name);
                     self.marks.retain(|marked, _| marked.to_string() != name);
@@ -341,9 +357,12 @@ impl Blame<'_> {
             };
             self.give_up(Field::Other(name.into()), Conflict::NotUndone);
         }
-        if entry.events.iter().any(is_merge) {
-            self.contest(&Conflict::Merged, may_move);
-        }
+    }
+
+    /// Whether the job has created this item.
+    fn has_made(&self, field: &Field) -> bool {
+        let mark = self.marks.get(field).filter(|_| matches!(field, Field::Item(..)));
+        mark.is_some_and(|mark| mark.steps.iter().any(|step| step.before.is_none()))
     }
 
     fn by_job(&mut self, change: &Change, entry: &Entry, share: Option<usize>) {

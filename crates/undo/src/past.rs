@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_accounts::ChangeKind;
 use holdfast_client::v1;
 use holdfast_formats::json::account_id;
-use holdfast_storage::schema::ledger;
+use holdfast_storage::schema::{account, ledger};
 use holdfast_types::{AccountId, Millis};
 use holdfast_wire::convert::changes;
 
@@ -55,7 +55,7 @@ impl Past {
     ) -> Result<Self, Error> {
         let erased = || Error::NotFound(format!("account {id} was purged, so its past is not shown"));
         let live = cluster.account(id).await?.ok_or_else(erased)?;
-        let stored = AccountId::new(live.account_id).map_err(|error| Error::Invalid(error.reason))?;
+        let stored = AccountId::of_owner(live.account_id).map_err(|error| Error::Invalid(error.reason))?;
         let mut archive = Archive::open(cluster, backups, moment).await?;
         let job = Job {
             corrections: archive.corrections().await?,
@@ -66,7 +66,11 @@ impl Past {
         let mut survey = Survey::of(&archive, &job, with_sealed).await?;
         survey.wanted.add(&survey.realm.value, &stored);
         let mut trails = Trails::read(&mut archive, &survey, Vec::new(), usize::MAX).await?;
-        let mut timeline = Timeline::new(&survey, trails.pop().ok_or_else(Error::other_history)?)?;
+        // The realm has no row of its own.
+        let empty = stored
+            .is_realm()
+            .then(|| (account::key(&survey.realm.value, &stored).to_vec(), Vec::new()));
+        let mut timeline = Timeline::new(&survey, trails.pop().or(empty).ok_or_else(Error::other_history)?)?;
         let absent = || Error::NotFound(format!("account {id} did not exist at that time"));
         let mut past = Past {
             account: timeline.account.clone().ok_or_else(absent),

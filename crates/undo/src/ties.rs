@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
-use holdfast_accounts::{ChangeKind, ItemKey, Outcome};
+use holdfast_accounts::{ChangeKind, ItemKey, ItemsDone, Outcome};
 use holdfast_machine::{SequencedRow, envelope};
 use holdfast_storage::schema::{account, item, request};
 use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
@@ -42,8 +42,8 @@ struct Turn {
 pub(crate) struct Ties {
     /// Each request that ties changes, and why it cannot go back if that is known already.
     requests: HashMap<Stamp, Option<Box<Conflict>>>,
-    /// The accounts in which such a request may have changed a collection without a feed.
-    silent_parts: HashMap<AccountId, String>,
+    /// The accounts that must not be deleted. They may have one side of a request that stays.
+    kept: HashMap<AccountId, Conflict>,
     handovers: HashMap<Turn, usize>,
     hasher: RandomState,
     /// Whether an account may have lost an identifier.
@@ -75,12 +75,34 @@ impl Ties {
             let Some(first) = own.first().filter(|event| event.value.request_id.is_some()) else {
                 continue;
             };
+            let parts = silent
+                .records
+                .get(&first.stamp)
+                .map_or(0, |done| done.parts.len());
+            let created = request
+                .iter()
+                .find(|event| parts > 0 && event.value.kind == ChangeKind::Created);
+            // A new account's own items go with it.
+            if created.is_some_and(|new| {
+                parts == 1
+                    && request
+                        .iter()
+                        .all(|event| event.value.account == new.value.account)
+            }) {
+                continue;
+            }
             let unseen = silent.items_of(request);
-            self.silent_parts.extend(unseen.iter().cloned());
+            self.kept.extend(
+                unseen
+                    .iter()
+                    .map(|(account, name)| (account.clone(), Conflict::NoFeed(name.clone()))),
+            );
+            self.kept
+                .extend(created.map(|new| (new.value.account.clone(), Conflict::NotUndone)));
             let conflict = match others.first() {
                 Some(other) => Some(Conflict::NotSelected(other.value.account.to_string())),
                 // No single request deletes an account and gives its invitation back.
-                None if creates_with_more(request) => Some(Conflict::NotUndone),
+                None if created.is_some() => Some(Conflict::NotUndone),
                 None => unseen.first().map(|item| Conflict::NoFeed(item.1.clone())),
             };
             if conflict.is_some() || request.len() > 1 || first.value.items.len() > 1 {
@@ -104,8 +126,8 @@ impl Ties {
     }
 
     /// Why an account must not be deleted: it may have one side of a transfer that stays.
-    pub(crate) fn silent_part(&self, account: &AccountId) -> Option<Conflict> {
-        self.silent_parts.get(account).cloned().map(Conflict::NoFeed)
+    pub(crate) fn why_kept(&self, account: &AccountId) -> Option<Conflict> {
+        self.kept.get(account).cloned()
     }
 
     /// The handovers to which a change of the job belongs.
@@ -138,16 +160,6 @@ impl Ties {
         }
         turns
     }
-}
-
-/// Whether these are the events of a transaction that has created an account beside other changes.
-fn creates_with_more(request: &[Event]) -> bool {
-    let has = |kind| {
-        request
-            .iter()
-            .any(|event| event.value.kind == kind && event.value.actor.import.is_none())
-    };
-    has(ChangeKind::Created) && (has(ChangeKind::ItemsChanged) || has(ChangeKind::Updated))
 }
 
 fn is_unique(realm: &Realm, collection: &str) -> bool {
@@ -199,8 +211,8 @@ pub(crate) async fn find_handovers(
 struct Silent {
     /// The account, the collection and the stamp of each such item. A deletion has no stamp.
     items: Vec<(AccountId, String, Option<Stamp>)>,
-    /// The number of accounts in each request that may have written such items.
-    parties: HashMap<Stamp, usize>,
+    /// The results of its transactions, if it has such items or creates an account.
+    records: HashMap<Stamp, ItemsDone>,
 }
 
 impl Silent {
@@ -227,15 +239,14 @@ impl Silent {
                 silent.items.push((owner.id, place.collection, stamp));
             }
         }
+        let creates = events.iter().any(|event| event.value.kind == ChangeKind::Created);
         let records = rows
             .iter()
-            .filter(|row| row.0 == Family::Request && !silent.items.is_empty());
+            .filter(|row| row.0 == Family::Request && (creates || !silent.items.is_empty()));
         for value in records.filter_map(|row| row.2.as_ref()) {
             let row = open(value)?;
-            if let Outcome::Transacted { items, .. } = request::decode(row.body)?.outcome
-                && !items.is_all_announced
-            {
-                silent.parties.insert(row.stamp, items.parts.len());
+            if let Outcome::Transacted { items, .. } = request::decode(row.body)?.outcome {
+                silent.records.insert(row.stamp, items);
             }
         }
         Ok(silent)
@@ -245,13 +256,13 @@ impl Silent {
     /// An entry has only the last version of a row, so a later stamp does not rule that out.
     fn items_of(&self, events: &[Event]) -> Vec<(AccountId, String)> {
         let stamp = events[0].stamp;
-        let Some(parties) = self.parties.get(&stamp) else {
+        let Some(done) = self.records.get(&stamp).filter(|done| !done.is_all_announced) else {
             return Vec::new();
         };
         let known: HashSet<_> = events.iter().map(|event| &event.value.account).collect();
         let found = self.items.iter().filter(|(account, _, written)| {
             written.is_none_or(|written| written >= stamp)
-                && (*parties > known.len() || known.contains(account))
+                && (done.parts.len() > known.len() || known.contains(account))
         });
         found
             .map(|(account, collection, _)| (account.clone(), collection.clone()))

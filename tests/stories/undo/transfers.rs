@@ -308,10 +308,18 @@ async fn the_realms_items_go_back_with_their_transfers_but_a_used_invitation_sta
     .await;
     stage.script("--actor job", "item delete - pool motto").await;
     leaves(&stage, UNDO, &[]).await;
-    let new = json!({ "newAccount": { "accountId": "zoe", "account": { "displayName": "Zoe" } } });
+    let new = json!({ "newAccount": { "accountId": "zoe" } });
     transact(&client, "job", &[add("-", "pool/seats", -1), new]).await;
-    let output = stage.ends(7, &format!("{UNDO} --apply")).await;
-    assert!(output.stdout.contains("NOT_UNDONE"), "{}", output.stdout);
+    stage
+        .script("--actor job", "item put - pool card --json 25")
+        .await;
+    stage.ok("item take - pool card").await;
+    let left = [
+        ["-", "items.pool/card", "ITEM_TAKEN"],
+        ["-", "items.pool/seats", "NOT_UNDONE"],
+        ["zoe", "deletion", "NOT_UNDONE"],
+    ];
+    leaves(&stage, UNDO, &left).await;
 
     let parent = format!("{}/collections/pool", api::account_name("-"));
     let items = call!(client, list_items, { "parent": parent }).unwrap().items;

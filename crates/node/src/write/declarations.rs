@@ -45,33 +45,38 @@ pub(crate) async fn check(
         the collection and declare it again once it has no items";
     const LEFT: &str = "needs a collection without items, but a dropped one of this name still has some; \
         choose a new name, or declare it as it was and delete them";
-    const ENDLESS: &str = "cannot be withdrawn while items may be there that never expire; delete them first";
+    const ENDLESS: &str = "cannot be withdrawn or dropped while items may never expire; delete them first";
     let refuse =
         |name, field, why| Err(Rejection::Invalid(vec![collection_violation(name, field, why)]).into());
     let own = item::inventory(&*view, realm, &AccountId::realm());
     let own = own
         .map_err(|error| writer.shard.stop_on_unreadable_row(&error))?
         .unwrap_or_default();
+    let has_own = |name: &str| own.collections.get(name).is_some_and(|tally| tally.items > 0);
     let mut new = Vec::new();
     for (name, rules) in &after.collections {
         let of_realm = rules.of_realm.is_some();
-        let has_own = own.collections.get(name).is_some_and(|tally| tally.items > 0);
         match realm.config.collections.get(name) {
             Some(before) if before.of_realm.is_some() != of_realm => return refuse(name, "owner", DECLARED),
             Some(before) if before.unique_keys != rules.unique_keys => {
                 return refuse(name, "unique_keys", DECLARED);
             }
-            Some(before)
-                if has_own
-                    && before.ttl_max_ms().is_none()
-                    && rules.of_realm.is_some_and(|one| !one.no_personal_data) =>
-            {
-                return refuse(name, "no_personal_data", ENDLESS);
-            }
-            None if has_own && !of_realm => return refuse(name, "owner", LEFT),
+            None if has_own(name) && !of_realm => return refuse(name, "owner", LEFT),
             None if rules.unique_keys || of_realm => new.push((name, of_realm)),
             _ => {}
         }
+    }
+    let is_declared = |config: &RealmConfig, name: &str| {
+        config
+            .collections
+            .get(name)
+            .and_then(|rules| rules.of_realm)
+            .is_some_and(|rules| rules.no_personal_data)
+    };
+    let is_withdrawn =
+        |name: &&String| is_declared(&realm.config, name) && !is_declared(after, name) && has_own(name);
+    if let Some(name) = realm.config.collections.keys().find(is_withdrawn) {
+        return refuse(name, "no_personal_data", ENDLESS);
     }
     if new.is_empty() {
         return Ok(());

@@ -154,13 +154,14 @@ async fn it_needs_a_lifetime_or_the_declaration_and_its_owner_never_changes() {
     )
     .await;
     api.put(ANN, "notes/a", 1).await;
+    api.put(OWN, "cards-old/a", 3).await;
     // An earlier program sends a collection back without the fields.
     api.set_rule(REALM, "collections", json!({ "cards": {} })).await;
     api.put(OWN, "cards/a", 2).await;
     refuses(json!({ "cards": own }), "never expire").await;
-    refuses(json!({ "limits": own, "notes": own }), "still has some").await;
-    api.set_rule(REALM, "collections", json!({})).await;
-    refuses(json!({ "cards": {} }), "still has some").await;
+    refuses(json!({}), "never expire").await;
+    refuses(json!({ "cards": {}, "notes": own }), "still has some").await;
+    refuses(json!({ "cards": {}, "cards-old": {} }), "still has some").await;
     api.set_rule(REALM, "collections", collections()).await;
     assert_eq!(api.get(OWN, "cards/a").await, "2");
 }
