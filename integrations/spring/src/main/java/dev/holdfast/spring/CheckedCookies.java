@@ -3,7 +3,6 @@ package dev.holdfast.spring;
 import static dev.holdfast.spring.HoldfastSessionRepository.REMEMBERED;
 import static org.springframework.security.web.context.HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
 
-import dev.holdfast.Factor;
 import dev.holdfast.v1.AccountState;
 import jakarta.servlet.http.Cookie;
 import jakarta.servlet.http.HttpServletRequest;
@@ -98,17 +97,16 @@ record CheckedCookies(
     return grant;
   }
 
-  /** A {@link HoldfastUser} makes the grant end with the account's password. */
+  /** A {@link HoldfastUser} makes the grant end when the account's password changes. */
   private Optional<Object> userNamed(String principal) {
     SessionOwners all = owners.get();
     return all.named(principal)
         .filter(account -> account.getState() != AccountState.ACCOUNT_STATE_DELETED)
-        .flatMap(
-            account ->
-                all.holdfast().credentials().list(account.getAccountId()).stream()
-                    .filter(stored -> stored.factor() instanceof Factor.Password)
-                    .findFirst()
-                    .map(password -> new HoldfastUser(account, List.of(), password)));
+        .map(
+            account -> {
+              var password = HoldfastUser.passwordOf(all.holdfast(), account.getAccountId());
+              return new HoldfastUser(account, List.of(), password);
+            });
   }
 
   private void save(HoldfastSession grant, HttpCookie cookie) {

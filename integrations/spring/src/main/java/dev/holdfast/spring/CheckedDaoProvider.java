@@ -1,10 +1,15 @@
 package dev.holdfast.spring;
 
+import java.util.Optional;
 import java.util.function.Supplier;
+import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.AuthenticationException;
 import org.springframework.security.core.userdetails.UserDetails;
 import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.core.userdetails.UsernameNotFoundException;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -25,6 +30,36 @@ final class CheckedDaoProvider extends DaoAuthenticationProvider {
     ReflectionUtils.shallowCopyFieldState(original, this);
     this.logins = logins;
     this.owners = owners;
+  }
+
+  boolean hasUsersOf(CheckedDaoProvider other) {
+    return getUserDetailsService() == other.getUserDetailsService();
+  }
+
+  Optional<UserDetails> find(String name) {
+    try {
+      return Optional.ofNullable(getUserDetailsService().loadUserByUsername(name));
+    } catch (UsernameNotFoundException unknown) {
+      return Optional.empty();
+    } catch (RuntimeException failed) {
+      throw new InternalAuthenticationServiceException(failed.getMessage(), failed);
+    }
+  }
+
+  /** Refuses a user that is disabled, locked or expired. */
+  void checkStatus(UserDetails user) {
+    getPreAuthenticationChecks().check(user);
+    getPostAuthenticationChecks().check(user);
+  }
+
+  @Override
+  public Authentication authenticate(Authentication request) {
+    try {
+      return super.authenticate(request);
+    } catch (AuthenticationException refused) {
+      OwnUsersFirst.noteRefusal(this, request);
+      throw refused;
+    }
   }
 
   @Override

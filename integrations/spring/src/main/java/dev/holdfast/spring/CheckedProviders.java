@@ -3,10 +3,12 @@ package dev.holdfast.spring;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.web.servlet.AbstractFilterRegistrationBean;
@@ -25,7 +27,8 @@ import org.springframework.util.ReflectionUtils;
 
 /**
  * Puts a {@link CheckedDaoProvider} in the place of each {@code DaoAuthenticationProvider}, and
- * gives managers {@link CheckedTokens} and filters {@link CheckedCookies}.
+ * {@link OwnUsersFirst} in that of the starter's provider. It also gives managers {@link
+ * CheckedTokens} and filters {@link CheckedCookies}.
  *
  * <p>A DAO provider compares a hash and nothing else. Spring makes one from a {@code
  * UserDetailsService}, and may then ask it before the starter's provider, after it, or alone.
@@ -85,7 +88,12 @@ final class CheckedProviders implements BeanPostProcessor {
     }
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
-      providers.replaceAll(one -> CheckedTokens.ifNeeded(checked(one), owners));
+      providers.replaceAll(one -> CheckedTokens.ifNeeded(checked(one), logins, owners));
+      providers.replaceAll(
+          one ->
+              one instanceof PasswordLogins accounts
+                  ? new OwnUsersFirst(accounts, tablesOf(providers, field(manager, "parent")))
+                  : one);
       if (!providers.equals(manager.getProviders())) {
         new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
       }
@@ -102,8 +110,26 @@ final class CheckedProviders implements BeanPostProcessor {
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
   }
 
+  private List<CheckedDaoProvider> tablesOf(List<AuthenticationProvider> own, Object parent) {
+    Set<Object> parents = new LinkedHashSet<>();
+    replaceIn(parent, parents);
+    Stream<AuthenticationProvider> inherited =
+        parents.stream()
+            .filter(ProviderManager.class::isInstance)
+            .flatMap(one -> ((ProviderManager) one).getProviders().stream());
+    List<CheckedDaoProvider> tables = new ArrayList<>();
+    for (AuthenticationProvider provider : Stream.concat(own.stream(), inherited).toList()) {
+      if (provider instanceof CheckedDaoProvider table) {
+        tables.add(table);
+      } else if (provider instanceof OwnUsersFirst first) {
+        tables.addAll(first.tables());
+      }
+    }
+    return tables;
+  }
+
   /** A subclass is the application's own check, which may ask for a second factor. */
-  private AuthenticationProvider checked(AuthenticationProvider provider) {
+  AuthenticationProvider checked(AuthenticationProvider provider) {
     if (provider.getClass() != DaoAuthenticationProvider.class) {
       return provider;
     }

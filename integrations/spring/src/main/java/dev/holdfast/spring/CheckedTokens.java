@@ -6,15 +6,21 @@ import org.springframework.security.authentication.DisabledException;
 import org.springframework.security.authentication.RememberMeAuthenticationProvider;
 import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationProvider;
 import org.springframework.security.core.Authentication;
+import org.springframework.security.core.userdetails.UserDetails;
 
 /** Keeps a remembered cookie or a one-time token from admitting a restricted account. */
-record CheckedTokens(AuthenticationProvider original, Supplier<SessionOwners> owners)
+record CheckedTokens(
+    AuthenticationProvider original,
+    Supplier<PasswordLogins> logins,
+    Supplier<SessionOwners> owners)
     implements AuthenticationProvider {
   static AuthenticationProvider ifNeeded(
-      AuthenticationProvider provider, Supplier<SessionOwners> owners) {
+      AuthenticationProvider provider,
+      Supplier<PasswordLogins> logins,
+      Supplier<SessionOwners> owners) {
     return provider instanceof RememberMeAuthenticationProvider
             || provider instanceof OneTimeTokenAuthenticationProvider
-        ? new CheckedTokens(provider, owners)
+        ? new CheckedTokens(provider, logins, owners)
         : provider;
   }
 
@@ -26,9 +32,15 @@ record CheckedTokens(AuthenticationProvider original, Supplier<SessionOwners> ow
   @Override
   public Authentication authenticate(Authentication request) {
     Authentication login = original.authenticate(request);
-    if (login != null && CurrentRequest.get().call(() -> owners.get().isBarred(login.getName()))) {
+    if (login != null && CurrentRequest.get().call(() -> isBarred(login))) {
       throw new DisabledException("User is disabled");
     }
     return login;
+  }
+
+  private boolean isBarred(Authentication login) {
+    return owners.get().isBarred(login.getName())
+        || login.getPrincipal() instanceof UserDetails user
+            && logins.get().isMisnamed(user, owners.get());
   }
 }

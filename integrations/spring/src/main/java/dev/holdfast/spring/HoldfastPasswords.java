@@ -22,7 +22,8 @@ public final class HoldfastPasswords {
 
   /**
    * Replaces the password of the request's principal. The request's session goes on. The other
-   * sessions of a {@link HoldfastUser} end.
+   * sessions of a {@link HoldfastUser} end. An application with its own copy of the hash must
+   * replace that too.
    *
    * <p>It throws {@code BadCredentialsException} unless the old password would log in, and {@code
    * CompromisedPasswordException} if the new one has leaked.

@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 
 /**
@@ -54,9 +55,21 @@ public record HoldfastProperties(
    *
    * @param enabled Whether Spring Security checks passwords against Holdfast.
    * @param failureTime How long a failed login takes at least, to hide who has an account.
+   * @param ownPasswords whether the application's own hash logs in an account without credentials
    */
   public record Security(
-      @DefaultValue("true") boolean enabled, @DefaultValue("300ms") Duration failureTime) {}
+      @DefaultValue("true") boolean enabled,
+      @DefaultValue("300ms") Duration failureTime,
+      @DefaultValue("false") boolean ownPasswords) {
+    /** Spring binds the properties with this constructor. */
+    @ConstructorBinding
+    public Security {}
+
+    /** Leaves {@code ownPasswords} off. */
+    public Security(boolean enabled, Duration failureTime) {
+      this(enabled, failureTime, false);
+    }
+  }
 
   /**
    * HTTP sessions.

@@ -6,6 +6,7 @@ import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.core.authority.AuthorityUtils;
@@ -39,6 +40,7 @@ public class HoldfastSecurityAutoConfiguration {
         holdfast,
         authorities,
         properties.security().failureTime(),
+        properties.security().ownPasswords(),
         checkers.orderedStream().toArray(CompromisedPasswordChecker[]::new));
   }
 
@@ -46,6 +48,11 @@ public class HoldfastSecurityAutoConfiguration {
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
   HoldfastPasswords holdfastPasswords(PasswordLogins logins, SessionOwners owners) {
     return new HoldfastPasswords(logins, owners);
+  }
+
+  @Bean
+  static UsersBeanConfigurer holdfastUsersBeanConfigurer(ApplicationContext beans) {
+    return new UsersBeanConfigurer(beans);
   }
 
   @Bean

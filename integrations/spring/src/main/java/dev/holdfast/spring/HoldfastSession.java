@@ -33,12 +33,10 @@ public final class HoldfastSession implements Session {
     this.stored = stored;
   }
 
-  /** As in the servlet API, an interval that is not positive means no timeout. */
+  /** As in Spring Session, a negative interval means no timeout, and zero ends the session. */
   static Duration ttl(Session session) {
     Duration interval = session.getMaxInactiveInterval();
-    return interval.isNegative() || interval.isZero() || interval.compareTo(TTL_MAX) > 0
-        ? TTL_MAX
-        : interval;
+    return interval.isNegative() || interval.compareTo(TTL_MAX) > 0 ? TTL_MAX : interval;
   }
 
   /** Null until the first save. */

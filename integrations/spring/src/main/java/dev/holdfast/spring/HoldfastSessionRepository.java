@@ -37,7 +37,7 @@ public final class HoldfastSessionRepository
   /** This and a key stand for the ID of a listed session, which is not stored. */
   static final String HANDLE = "listed-";
 
-  /** Begins the ID and the key of a grant of {@link CheckedCookies}. */
+  /** Begins the ID and key of a grant of {@link CheckedCookies} or {@link SwitchedSessions}. */
   static final String REMEMBERED = "remembered/";
 
   private static final Pattern LISTED = Pattern.compile(HANDLE + "[0-9a-f]{64}");
@@ -65,11 +65,12 @@ public final class HoldfastSessionRepository
   private final SessionItems items;
   private final SessionCodec codec;
   private final SessionOwners owners;
+  private final SwitchedSessions switched = new SwitchedSessions(this);
 
   HoldfastSessionRepository(SessionOwners owners, Duration timeout, ClassLoader loader) {
     holdfast = owners.holdfast();
     this.owners = owners;
-    this.timeout = timeout;
+    this.timeout = unlimitedIfZero(timeout);
     items = new SessionItems(holdfast, owners.properties());
     codec = new SessionCodec(owners.properties().allowedClasses(), loader);
   }
@@ -114,10 +115,23 @@ public final class HoldfastSessionRepository
   public void save(HoldfastSession session) {
     CurrentRequest request = CurrentRequest.get();
     synchronized (session) {
-      request.run(() -> store(session));
+      if (session.getMaxInactiveInterval().isZero()) {
+        if (session.stored() != null) {
+          request.run(() -> items.delete(session.stored().key()));
+        }
+      } else if (request.call(() -> needsWrite(session))) {
+        String grantId = switched.prepare(session);
+        request.run(() -> store(session));
+        endWithGrant(session, grantId);
+      }
     }
-    // Whatever has ended the grant during this request could not yet end the session.
-    String grantId = isInternal(session.getId()) ? null : request.grantId.getAndSet(null);
+    if (!isInternal(session.getId())) {
+      endWithGrant(session, request.grantId.getAndSet(null));
+    }
+  }
+
+  /** Whatever has ended the grant during this request could not yet end the session. */
+  private void endWithGrant(HoldfastSession session, String grantId) {
     if (grantId != null && findById(grantId) == null) {
       deleteById(session.getId());
     }
@@ -137,6 +151,11 @@ public final class HoldfastSessionRepository
       return REMEMBERED + hashOf(id);
     }
     return LISTED.matcher(id).matches() ? id.substring(HANDLE.length()) : hashOf(id);
+  }
+
+  /** Zero means no timeout in the servlet's setting, and in a session of release 0.4.0. */
+  private static Duration unlimitedIfZero(Duration interval) {
+    return interval.isZero() ? Duration.ofSeconds(-1) : interval;
   }
 
   private static String hashOf(String text) {
@@ -183,10 +202,11 @@ public final class HoldfastSessionRepository
     }
     MapSession values = decoded.values();
     Optional<Long> revision = owners.check(found.owner(), decoded);
-    if (revision.isEmpty()) {
+    if (revision.isEmpty() || switched.hasLostGrant(values)) {
       items.of(found.owner()).delete(Items.ANY_ACCOUNT, key);
       return null;
     }
+    values.setMaxInactiveInterval(unlimitedIfZero(values.getMaxInactiveInterval()));
     values.setLastAccessedTime(found.time());
     var principal = SessionOwners.principalOf(values);
     var stored =

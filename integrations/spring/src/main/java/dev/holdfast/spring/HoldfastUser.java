@@ -1,5 +1,6 @@
 package dev.holdfast.spring;
 
+import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
 import dev.holdfast.StoredCredential;
 import dev.holdfast.v1.Account;
@@ -16,6 +17,7 @@ public final class HoldfastUser extends User {
   /** The version of the password that the login has checked. It is stored with the session. */
   private volatile String passwordVersion;
 
+  /** The password is null in the grant of a cookie whose account has none. */
   HoldfastUser(
       Account account,
       Collection<? extends GrantedAuthority> authorities,
@@ -35,13 +37,20 @@ public final class HoldfastUser extends User {
     passwordVersion = versionOf(password);
   }
 
-  /** Whether the password was replaced or revoked since the login. This reads no secret. */
+  /** Whether the password was set, replaced or revoked since the login. This reads no secret. */
   boolean hasStalePassword(Holdfast holdfast) {
-    return holdfast.credentials().list(getUsername()).stream()
-        .noneMatch(now -> versionOf(now).equals(passwordVersion));
+    return !versionOf(passwordOf(holdfast, getUsername())).equals(passwordVersion);
+  }
+
+  /** The account's password without its hash, or null. */
+  static StoredCredential<?> passwordOf(Holdfast holdfast, String id) {
+    return holdfast.credentials().list(id).stream()
+        .filter(stored -> stored.factor() instanceof Factor.Password)
+        .findFirst()
+        .orElse(null);
   }
 
   private static String versionOf(StoredCredential<?> credential) {
-    return credential.id() + " " + credential.etag();
+    return credential == null ? "none" : credential.id() + " " + credential.etag();
   }
 }

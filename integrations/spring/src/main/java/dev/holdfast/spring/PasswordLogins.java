@@ -43,6 +43,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   private final Holdfast holdfast;
   private final AccountAuthorities authorities;
   private final Duration failureTime;
+  private final boolean allowsOwnPasswords;
   private final List<CompromisedPasswordChecker> checkers;
 
   /** The request whose wrong password this thread has recorded last. */
@@ -52,10 +53,12 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
       Holdfast holdfast,
       AccountAuthorities authorities,
       Duration failureTime,
+      boolean allowsOwnPasswords,
       CompromisedPasswordChecker... checkers) {
     this.holdfast = holdfast;
     this.authorities = authorities;
     this.failureTime = failureTime;
+    this.allowsOwnPasswords = allowsOwnPasswords;
     this.checkers = List.of(checkers);
   }
 
@@ -77,11 +80,49 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
         () -> {
           LoginRecord login = withHashOf(user, request.getName()).orElse(null);
           if (login != null) {
-            return Optional.of(true).filter(same -> admits(login, request) && succeeds(login));
+            return Optional.of(true)
+                .filter(same -> !isMisnamed(user, login, owners))
+                .filter(same -> admits(login, request) && succeeds(login));
           }
           Account named = owners.named(user.getUsername()).orElse(null);
           return Optional.of(false).filter(same -> named == null || allowsCopy(named, request));
         });
+  }
+
+  /** Whether the user has one account's hash, while its sessions would follow another account. */
+  boolean isMisnamed(UserDetails user, SessionOwners owners) {
+    return withHashOf(user, user.getUsername())
+        .filter(login -> isMisnamed(user, login, owners))
+        .isPresent();
+  }
+
+  private static boolean isMisnamed(UserDetails user, LoginRecord login, SessionOwners owners) {
+    return owners
+        .named(user.getUsername())
+        .filter(named -> !named.getAccountId().equals(login.accountId()))
+        .isPresent();
+  }
+
+  /** The account that a person who types this name would log in to. */
+  Optional<LoginRecord> find(String typed) {
+    return decide(() -> Optional.of(byTyped(typed)));
+  }
+
+  /** Whether a stranger has taken this ID as a user name. */
+  boolean isNameOfAnother(String id) {
+    return decide(() -> Optional.of(holdfast.logins().only().find(id)))
+        .filter(login -> !login.accountId().equals(id))
+        .isPresent();
+  }
+
+  /** Whether the user's hash refuses the account's right password. A placeholder does not. */
+  static boolean hasOtherPassword(UserDetails user, LoginRecord login, Authentication request) {
+    String hash = Objects.toString(user.getPassword(), "");
+    try {
+      return !hasHash(login, withoutEncoder(hash)) && !Passwords.matches(passwordOf(request), hash);
+    } catch (IllegalArgumentException placeholder) {
+      return false;
+    }
   }
 
   /** Replaces a right password, even one that has leaked. Returns the new one as it is stored. */
@@ -97,11 +138,11 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
 
   /** Returns what the check has found, or refuses. */
   private <T> T decide(Supplier<Optional<T>> check) {
-    long endNs = System.nanoTime() + failureTime.toNanos();
+    long startNs = System.nanoTime();
     // A concurrent login may have replaced the hash, so a change gets a second check.
     for (int round = 0; round < 2; round++) {
       try {
-        return CurrentRequest.get().call(check).orElseThrow(() -> refusalAt(endNs));
+        return CurrentRequest.get().call(check).orElseThrow(() -> refusal(startNs));
       } catch (HoldfastException failed) {
         if (!CHANGED.contains(failed.reason())) {
           LOG.log(Level.WARNING, "cannot check a login: " + failed.getMessage());
@@ -110,7 +151,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
         }
       }
     }
-    throw refusalAt(endNs);
+    throw refusal(startNs);
   }
 
   @Override
@@ -124,15 +165,17 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     throw new UnsupportedOperationException("a cached user would skip the check of the password");
   }
 
-  private Optional<HoldfastUser> logIn(String typed, Authentication request) {
+  private Optional<LoginRecord> byTyped(String typed) {
     Logins logins = holdfast.logins().withAccount();
     // An application confirms a password with the principal's name, which is an ID.
-    LoginRecord login =
-        Optional.ofNullable(SecurityContextHolder.getContext().getAuthentication())
-            .filter(current -> typed.equals(current.getName()))
-            .flatMap(current -> byId(logins, typed))
-            .or(() -> logins.find(typed))
-            .orElse(null);
+    return Optional.ofNullable(SecurityContextHolder.getContext().getAuthentication())
+        .filter(current -> typed.equals(current.getName()))
+        .flatMap(current -> byId(logins, typed))
+        .or(() -> logins.find(typed));
+  }
+
+  private Optional<HoldfastUser> logIn(String typed, Authentication request) {
+    LoginRecord login = byTyped(typed).orElse(null);
     if (!admits(login, request)) {
       return Optional.empty();
     }
@@ -144,11 +187,14 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
         .map(now -> new HoldfastUser(login.account(), granted, now));
   }
 
-  /** An active account without a password leaves the check to the application's store. */
+  /** An account whose password was revoked looks like one that never had any. */
   private boolean allowsCopy(Account account, Authentication request) {
     LoginRecord login = byId(holdfast.logins().withAccount(), account.getAccountId()).orElse(null);
-    return login != null && login.isActive() && login.password().isEmpty()
-        || admits(login, request) && succeeds(login);
+    if (login != null && login.isActive() && login.credentials().isEmpty()) {
+      return allowsOwnPasswords
+          || refuse(login.accountId(), "it has none, and holdfast.security.own-passwords is off");
+    }
+    return admits(login, request) && succeeds(login);
   }
 
   /** Anybody can sign up with the name of a user of another store, so only the hash is proof. */
@@ -283,9 +329,10 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
         .filter(now -> now.factor().hash().text().equals(fresh));
   }
 
-  private BadCredentialsException refusalAt(long endNs) {
+  /** Waits until the login has taken the minimum time of a failure. */
+  BadCredentialsException refusal(long startNs) {
     try {
-      TimeUnit.NANOSECONDS.sleep(endNs - System.nanoTime());
+      TimeUnit.NANOSECONDS.sleep(startNs + failureTime.toNanos() - System.nanoTime());
     } catch (InterruptedException stopping) {
       Thread.currentThread().interrupt();
     }

@@ -13,7 +13,6 @@ import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
 import org.springframework.core.ConfigurableObjectInputStream;
@@ -28,14 +27,16 @@ import org.springframework.util.ClassUtils;
  * The stored form of a session: a format byte, two times, the attributes, and a revision of its
  * account. It lacks the ID. Release 0.4.0 neither writes nor reads the revision.
  *
- * <p>Spring's own attributes need Java serialization. A filter admits only listed classes, so a
- * program that can write the collection cannot make this one run the code of any other class.
+ * <p>Spring's own attributes need Java serialization. A filter admits only enums and listed
+ * classes, so a program that can write the collection cannot make this one create other objects.
  */
 final class SessionCodec {
   private static final int FORMAT = 1;
 
   /** No array is longer than the largest item. */
   private static final String LIMITS = "maxdepth=20;maxarray=262144";
+
+  private static final ObjectInputFilter SIZE = ObjectInputFilter.Config.createFilter(LIMITS);
 
   private static final Map<String, String> ALLOWED =
       Map.ofEntries(
@@ -50,7 +51,7 @@ final class SessionCodec {
               "AbstractMap$Simple* ArrayDeque ArrayList Arrays$ArrayList BitSet Calendar CollSer"
                   + " Collections$* Comparators$* Currency Date EnumMap EnumSet* GregorianCalendar"
                   + " HashMap HashSet Hashtable ImmutableCollections$* JumboEnumSet LinkedHashMap"
-                  + " LinkedHashSet LinkedList Locale Map$Entry Properties RegularEnumSet"
+                  + " LinkedHashSet LinkedList Locale Properties RegularEnumSet"
                   + " SimpleTimeZone Stack TimeZone TreeMap TreeSet UUID Vector"),
           // The locks are part of the stored form of a ConcurrentHashMap.
           Map.entry(
@@ -73,7 +74,13 @@ final class SessionCodec {
               "context.support.DefaultMessageSourceResolvable validation.**"
                   + " util.LinkedCaseInsensitiveMap* util.LinkedMultiValueMap"
                   + " util.MultiValueMapAdapter web.servlet.FlashMap"
-                  + " web.util.HttpSessionMutexListener$Mutex"),
+                  + " web.util.HttpSessionMutexListener$Mutex"
+                  + " ui.ConcurrentModel ui.ExtendedModelMap ui.ModelMap"
+                  // These call the @PreDestroy method of a session-scoped bean.
+                  + " web.context.request.DestructionCallbackBindingListener"
+                  + " beans.factory.support.DisposableBeanAdapter"
+                  + " beans.factory.annotation.InitDestroyAnnotationBeanPostProcessor"
+                  + " context.annotation.CommonAnnotationBeanPostProcessor"),
           Map.entry("dev.holdfast.spring.", "HoldfastUser"));
 
   /** The revision is that of the last check for undone merges, or 0. */
@@ -111,7 +118,7 @@ final class SessionCodec {
   private final ClassLoader loader;
 
   SessionCodec(List<String> further, ClassLoader loader) {
-    List<String> patterns = new ArrayList<>(List.of(LIMITS));
+    List<String> patterns = new ArrayList<>();
     for (String pattern : further) {
       if (!pattern.matches("[\\w$]+(\\.[\\w$]+)*(\\.\\*\\*?)?")) {
         throw new IllegalArgumentException(
@@ -171,12 +178,17 @@ final class SessionCodec {
 
   /** The stream's own error would not name the class. */
   private ObjectInputFilter.Status check(ObjectInputFilter.FilterInfo next) {
+    if (SIZE.checkInput(next) == ObjectInputFilter.Status.REJECTED) {
+      throw new IllegalArgumentException("a value is too large or too deep: " + LIMITS);
+    }
+    Class<?> type = next.serialClass();
+    // Each element of an array is checked by itself, and the stream refuses proxies.
+    if (type == null || type.isArray() || type.isInterface() || type.isEnum()) {
+      return ObjectInputFilter.Status.ALLOWED;
+    }
     ObjectInputFilter.Status status = filter.checkInput(next);
     if (status == ObjectInputFilter.Status.REJECTED) {
-      throw new IllegalArgumentException(
-          Objects.toString(next.serialClass(), "a value")
-              + " is not in holdfast.session.allowed-classes, or exceeds "
-              + LIMITS);
+      throw new IllegalArgumentException(type + " is not in holdfast.session.allowed-classes");
     }
     return status;
   }

@@ -95,7 +95,7 @@ class LoginsTest extends WithNode {
 
   @Test
   void aRefusalWaitsForTheFailureTime() {
-    var slow = new PasswordLogins(holdfast, account -> List.of(), Duration.ofSeconds(1));
+    var slow = new PasswordLogins(holdfast, account -> List.of(), Duration.ofSeconds(1), false);
     long startNs = System.nanoTime();
     assertThrows(BadCredentialsException.class, () -> slow.authenticate(request("nobody", "x")));
     assertTrue(System.nanoTime() - startNs > 990_000_000);
@@ -113,7 +113,7 @@ class LoginsTest extends WithNode {
           change.run();
           return List.of();
         };
-    var logins = new PasswordLogins(holdfast, meanwhile, Duration.ZERO);
+    var logins = new PasswordLogins(holdfast, meanwhile, Duration.ZERO, false);
     assertThrows(BadCredentialsException.class, () -> logins.authenticate(request(id, PASSWORD)));
   }
 

@@ -16,6 +16,9 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -27,6 +30,7 @@ import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.context.annotation.ImportCandidates;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.support.GenericApplicationContext;
@@ -37,6 +41,7 @@ import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.TestingAuthenticationProvider;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
+import org.springframework.security.authentication.event.InteractiveAuthenticationSuccessEvent;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.authentication.password.CompromisedPasswordDecision;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
@@ -107,6 +112,8 @@ class OwnBeansTest extends WithNode {
   private final HttpClient http = HttpClient.newHttpClient();
   private ConfigurableApplicationContext application;
   private String rememberMe;
+  private boolean ownPasswords;
+  private volatile Authentication latest;
 
   @BeforeEach
   void signUp() {
@@ -123,6 +130,7 @@ class OwnBeansTest extends WithNode {
   @ParameterizedTest
   @EnumSource
   void noUserDetailsServiceIsAWayAroundTheChecks(Setup setup) throws Exception {
+    ownPasswords = true;
     command("realm update --login-failures-max 2 --login-lockout 1h");
     UserDetailsService users = this::details;
     var dao = new DaoAuthenticationProvider(users);
@@ -239,8 +247,9 @@ class OwnBeansTest extends WithNode {
   @Test
   void usersInMemoryAreNoAccounts() throws Exception {
     var users = new InMemoryUserDetailsManager(user("ada", "{noop}own"), user("root", BCRYPT));
-    start(chain -> chain.userDetailsService(users));
+    start(chain -> {}, users);
     assertEquals(IN, post("ada", "own"));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
     holdfast.accounts().create("namesake", draft -> draft.username("root"));
     holdfast.accounts().delete("namesake");
     assertEquals(IN, post("root", PASSWORD));
@@ -269,6 +278,7 @@ class OwnBeansTest extends WithNode {
   @ValueSource(booleans = {true, false})
   void aRememberedCookieEndsLikeASession(boolean isPersistent) throws Throwable {
     UserDetailsService users = name -> user(name, BCRYPT);
+    ownPasswords = true;
     var tokens = isPersistent ? new InMemoryTokenRepositoryImpl() : null;
     Filter page =
         (request, response, rest) -> {
@@ -302,6 +312,85 @@ class OwnBeansTest extends WithNode {
       end.execute();
       assertEquals("null", remembered("/"));
     }
+    assertEquals(IN, post("bob", PASSWORD));
+    assertEquals("bob", remembered("/"));
+    holdfast.credentials().setPassword("bob", BCRYPT);
+    assertEquals("null", remembered("/"));
+    revokePassword("app");
+    assertEquals(WRONG, post("app@example.com", PASSWORD));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"bean", "chain", "behind the starter"})
+  void aTableDecidesOnItsUsersUnderEveryName(String place) throws Exception {
+    Map<String, User.UserBuilder> table = new ConcurrentHashMap<>();
+    UserDetailsService users =
+        name ->
+            Optional.ofNullable(table.get(name))
+                .orElseThrow(() -> new UsernameNotFoundException(name))
+                .build();
+    switch (place) {
+      case "bean" -> start(chain -> chain.rememberMe(me -> me.alwaysRemember(true)), users);
+      case "chain" -> start(chain -> chain.userDetailsService(users));
+      default ->
+          start(
+              chain ->
+                  chain.authenticationProvider(
+                      chain
+                          .getSharedObject(ApplicationContext.class)
+                          .getBean(PasswordLogins.class)),
+              users);
+    }
+    String address = "ada@example.com";
+    var ada = User.withUsername(address).roles("ADMIN");
+    table.put(address, ada);
+    table.put("staff", User.withUsername("staff").password("{noop}own"));
+    holdfast.accounts().update("ada", draft -> draft.username("countess"));
+    assertEquals(IN, post("staff", "own"));
+    for (String typed : List.of(address, "ADA@example.com", "countess")) {
+      ada.password(BCRYPT);
+      assertEquals(IN, post(typed, PASSWORD));
+      assertEquals(address + "[ROLE_ADMIN]", latest.getName() + latest.getAuthorities());
+      ada.disabled(true);
+      assertEquals("DisabledException", post(typed, PASSWORD));
+      ada.disabled(false).credentialsExpired(true);
+      assertEquals("CredentialsExpiredException", post(typed, PASSWORD));
+      ada.credentialsExpired(false).password("{noop}newer");
+      assertEquals(WRONG, post(typed, PASSWORD));
+    }
+    // A new password works once both stores have it.
+    ada.password(BCRYPT);
+    application.getBean(PasswordLogins.class).change("ada", PASSWORD, "newer");
+    assertEquals(WRONG, post(address, "newer"));
+    ada.password("{noop}newer");
+    assertEquals(IN, post(address, "newer"));
+    assertEquals(address, latest.getName());
+    revokePassword("ada");
+    assertEquals(WRONG, post(address, "newer"));
+  }
+
+  @Test
+  void aTableOfIdsCanRefuseButKeepsThePrincipal() throws Exception {
+    var ada = User.withUsername("ada").password("");
+    UserDetailsService users = id -> Optional.of(ada).filter(one -> id.equals("ada")).get().build();
+    start(chain -> {}, users);
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals(HoldfastUser.class, latest.getPrincipal().getClass());
+    ada.disabled(true);
+    assertEquals("DisabledException", post("ada@example.com", PASSWORD));
+    String other = "{bcrypt}" + new BCryptPasswordEncoder(4).encode("other");
+    ada.disabled(false).password(other);
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+
+    // Now the table's user is a stranger, whose user name is Ada's ID.
+    person("stranger", other);
+    holdfast.accounts().update("stranger", draft -> draft.username("ada"));
+    assertEquals(WRONG, post("ada", "other"));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+  }
+
+  private void revokePassword(String id) {
+    holdfast.credentials().revoke(id, HoldfastUser.passwordOf(holdfast, id).id());
   }
 
   private HoldfastSessionRepository sessions() {
@@ -326,6 +415,12 @@ class OwnBeansTest extends WithNode {
 
   private void start(Wiring wiring, Object... beans) {
     var builder = new SpringApplication(Shop.class);
+    builder.addListeners(
+        event -> {
+          if (event instanceof InteractiveAuthenticationSuccessEvent success) {
+            latest = success.getAuthentication();
+          }
+        });
     builder.addInitializers(
         (GenericApplicationContext context) -> {
           context.registerBean(Wiring.class, () -> wiring);
@@ -347,6 +442,7 @@ class OwnBeansTest extends WithNode {
             "--logging.level.root=error",
             "--holdfast.endpoints=" + node.endpoint(),
             "--holdfast.realm=" + realm(),
+            "--holdfast.security.own-passwords=" + ownPasswords,
             "--holdfast.timeout=1m",
             "--holdfast.security.failure-time=0s");
   }

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import jakarta.annotation.PreDestroy;
 import java.io.IOException;
 import java.io.Serializable;
 import java.math.BigDecimal;
@@ -14,6 +15,8 @@ import java.time.Duration;
 import java.time.Instant;
 import java.time.ZoneId;
 import java.time.ZonedDateTime;
+import java.time.temporal.ChronoUnit;
+import java.util.Arrays;
 import java.util.Calendar;
 import java.util.Collections;
 import java.util.Currency;
@@ -30,9 +33,14 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.test.context.FilteredClassLoader;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.support.SimpleThreadScope;
+import org.springframework.http.HttpStatus;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.session.MapSession;
 import org.springframework.session.Session;
+import org.springframework.ui.ModelMap;
+import org.springframework.web.context.request.DestructionCallbackBindingListener;
 
 class SessionCodecTest {
   private static final AtomicInteger CARTS = new AtomicInteger();
@@ -41,6 +49,38 @@ class SessionCodecTest {
     Cart {
       CARTS.incrementAndGet();
     }
+  }
+
+  static class Basket implements Serializable {
+    private static final long serialVersionUID = 1;
+    private boolean isClosed;
+
+    @PreDestroy
+    void leave() {
+      isClosed = true;
+    }
+  }
+
+  @Test
+  void aScopedBeanIsStoredWithItsDestruction() throws IOException {
+    Session session = new MapSession();
+    var scope =
+        new SimpleThreadScope() {
+          @Override
+          public void registerDestructionCallback(String name, Runnable callback) {
+            session.setAttribute("end", new DestructionCallbackBindingListener(callback));
+          }
+        };
+    try (var context = new AnnotationConfigApplicationContext()) {
+      context.getBeanFactory().registerScope("session", scope);
+      context.registerBean(Basket.class, Basket::new, bean -> bean.setScope("session"));
+      context.refresh();
+      session.setAttribute("bean", context.getBean(Basket.class));
+    }
+    SessionCodec codec = codec(Basket.class.getName());
+    Session read = codec.decode("id", codec.encode(session, 0)).values();
+    read.<DestructionCallbackBindingListener>getAttribute("end").valueUnbound(null);
+    assertTrue(read.<Basket>getAttribute("bean").isClosed);
   }
 
   @Test
@@ -77,6 +117,11 @@ class SessionCodecTest {
             ZonedDateTime.now(ZoneId.of("Europe/Paris")),
             Calendar.getInstance(),
             Collections.synchronizedList(List.of(Currency.getInstance("EUR"))),
+            Arrays.asList("a", 1),
+            Arrays.asList(Map.of("a", 1), Map.of("b", 2)),
+            ChronoUnit.DAYS,
+            HttpStatus.OK,
+            new ModelMap("a", 1),
             UUID.randomUUID(),
             Map.of("a", Set.of(1.5)),
             new HashMap<>(Map.of('c', true)));
@@ -87,7 +132,7 @@ class SessionCodecTest {
 
   @Test
   void aClassThatIsNotListedIsNeverInstantiated() {
-    Session session = with(List.of(new Cart("tea")));
+    Session session = with(Arrays.asList(new Cart("tea"), 1));
     byte[] stored = codec(Cart.class.getName()).encode(session, 0);
     int before = CARTS.get();
     assertThrows(IOException.class, () -> codec().decode("id", stored));
@@ -116,7 +161,7 @@ class SessionCodecTest {
     // The array's length has four bytes, and the block with the revision ten.
     stored[stored.length - 14] = 0x7f;
     String why = assertThrows(IOException.class, () -> codec().decode("id", stored)).getMessage();
-    assertTrue(why.contains("maxarray"), why);
+    assertTrue(why.contains("too large") && !why.contains("allowed-classes"), why);
   }
 
   /** Spring's default login page keeps the exception in the session. */

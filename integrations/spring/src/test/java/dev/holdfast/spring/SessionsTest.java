@@ -28,6 +28,7 @@ import org.springframework.security.authentication.TestingAuthenticationToken;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.context.SecurityContextImpl;
 import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationToken;
+import org.springframework.security.web.authentication.switchuser.SwitchUserGrantedAuthority;
 import org.springframework.session.Session;
 
 class SessionsTest extends WithNode {
@@ -269,6 +270,40 @@ class SessionsTest extends WithNode {
       click.changeSessionId();
       save(click, logIn("ada", PASSWORD));
       assertEquals("tea", sessions.findById(click.getId()).getAttribute("cart"));
+    }
+  }
+
+  @Test
+  void aSwitchedSessionEndsWithEitherPerson() {
+    holdfast.accounts().create("bob", draft -> {});
+    Authentication ada = logIn("ada", PASSWORD);
+    var source = new SwitchUserGrantedAuthority("ROLE_PREVIOUS_ADMINISTRATOR", ada);
+    var asBob = new TestingAuthenticationToken("bob", "", List.of(source));
+    List<Consumer<HoldfastSession>> ends =
+        List.of(
+            session -> sessions.logOutEverywhere("bob"),
+            session -> sessions.logOutEverywhere("ada"),
+            late -> {
+              sessions.logOutEverywhere("ada");
+              save(late, ada);
+            },
+            session -> holdfast.accounts().restrict("ada", "fraud"));
+    for (var end : ends) {
+      HoldfastSession session = sessions.createSession();
+      List.of(ada, asBob, ada, asBob).forEach(login -> save(session, login));
+      assertNotNull(sessions.findById(session.getId()));
+      assertTrue(sessions.findByPrincipalName("ada").isEmpty());
+      end.accept(session);
+      assertNull(sessions.findById(session.getId()));
+    }
+  }
+
+  @Test
+  void anIntervalOfZeroEndsASession() {
+    for (HoldfastSession session : List.of(of("ada"), of("admin"), sessions.createSession())) {
+      session.setMaxInactiveInterval(Duration.ZERO);
+      sessions.save(session);
+      assertNull(sessions.findById(session.getId()));
     }
   }
 

@@ -68,7 +68,8 @@ abstract class WithNode {
             new PasswordLogins(
                 holdfast,
                 account -> AuthorityUtils.createAuthorityList("ROLE_USER"),
-                Duration.ZERO))
+                Duration.ZERO,
+                false))
         .authenticate(request(id, password));
   }
 

@@ -1,0 +1,139 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.LoginRecord;
+import java.lang.ref.WeakReference;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.authentication.InternalAuthenticationServiceException;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.context.SecurityContextHolder;
+import org.springframework.security.core.userdetails.UserDetails;
+
+/**
+ * Keeps the starter's provider from being a way around the application's own users.
+ *
+ * <p>Spring asks provider after provider until one admits. So if a table of users knows the account
+ * under any identifier, this provider leaves the login to that table. A table that knows only the
+ * ID may exist just for "remember me". It can refuse, but the principal is a {@link HoldfastUser}.
+ *
+ * @param tables those of this manager and its parents. Those of a child call {@link #noteRefusal}
+ */
+record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables)
+    implements AuthenticationProvider {
+  private record Refusals(WeakReference<Authentication> request, List<CheckedDaoProvider> tables) {}
+
+  private static final ThreadLocal<Refusals> LATEST = new ThreadLocal<>();
+
+  /** Several filter chains share one parent manager, and must not get each other's users. */
+  static void noteRefusal(CheckedDaoProvider table, Authentication request) {
+    var all = Stream.concat(refusersOf(request), Stream.of(table)).distinct().toList();
+    LATEST.set(new Refusals(new WeakReference<>(request), all));
+  }
+
+  @Override
+  public boolean supports(Class<?> request) {
+    return logins.supports(request);
+  }
+
+  @Override
+  public Authentication authenticate(Authentication request) {
+    List<CheckedDaoProvider> all = new ArrayList<>();
+    for (var table : Stream.concat(refusersOf(request), tables.stream()).toList()) {
+      if (all.stream().noneMatch(table::hasUsersOf)) {
+        all.add(table);
+      }
+    }
+    if (all.isEmpty()) {
+      return logins.authenticate(request);
+    }
+    long startNs = System.nanoTime();
+    LoginRecord account = logins.find(request.getName()).orElse(null);
+    // Tables share a request, so that a wrong password counts once.
+    Map<String, Authentication> requests = new HashMap<>(Map.of(request.getName(), request));
+    boolean isRefused = false;
+    for (CheckedDaoProvider table : all) {
+      Optional<String> name = nameIn(table, request.getName(), account);
+      try {
+        if (name.isPresent()) {
+          return table.authenticate(requests.computeIfAbsent(name.get(), as -> copy(request, as)));
+        }
+      } catch (BadCredentialsException wrong) {
+        isRefused = true;
+      }
+    }
+    if (isRefused) {
+      throw logins.refusal(startNs);
+    }
+    return asAccount(request, account, all, startNs);
+  }
+
+  private Authentication asAccount(
+      Authentication request, LoginRecord account, List<CheckedDaoProvider> all, long startNs) {
+    Authentication login = logins.authenticate(request);
+    // The identifier may have moved to an account that no table was asked about.
+    if (account == null || !account.accountId().equals(login.getName())) {
+      throw logins.refusal(startNs);
+    }
+    String id = account.accountId();
+    for (CheckedDaoProvider table : all) {
+      UserDetails user = table.find(id).orElse(null);
+      if (user == null) {
+        continue;
+      }
+      if (!PasswordLogins.hasOtherPassword(user, account, request)) {
+        table.checkStatus(user);
+      } else if (!logins.isNameOfAnother(id)) {
+        throw logins.refusal(startNs);
+      }
+    }
+    return login;
+  }
+
+  private static Optional<String> nameIn(
+      CheckedDaoProvider table, String typed, LoginRecord account) {
+    if (account == null) {
+      return table.find(typed).map(user -> typed);
+    }
+    Stream<String> identifiers =
+        account.account().getIdentifiersList().stream()
+            .filter(one -> one.getIssuer().isEmpty())
+            .flatMap(one -> Stream.of(one.getValue(), one.getCanonicalValue()));
+    try {
+      return Stream.concat(Stream.of(typed), identifiers)
+          .distinct()
+          .filter(name -> !isCurrentAccount(name) && table.find(name).isPresent())
+          .findFirst();
+    } catch (InternalAuthenticationServiceException failed) {
+      // A table of IDs may throw anything when it is asked for an address.
+      table.find(account.accountId()).orElseThrow(() -> failed);
+      return Optional.empty();
+    }
+  }
+
+  /** A {@link HoldfastUser} confirms its password with its ID. */
+  private static boolean isCurrentAccount(String name) {
+    Authentication current = SecurityContextHolder.getContext().getAuthentication();
+    return current != null
+        && current.getPrincipal() instanceof HoldfastUser
+        && current.getName().equals(name);
+  }
+
+  private static Authentication copy(Authentication request, String name) {
+    var copy = UsernamePasswordAuthenticationToken.unauthenticated(name, request.getCredentials());
+    copy.setDetails(request.getDetails());
+    return copy;
+  }
+
+  private static Stream<CheckedDaoProvider> refusersOf(Authentication request) {
+    return Stream.ofNullable(LATEST.get())
+        .filter(latest -> latest.request().get() == request)
+        .flatMap(latest -> latest.tables().stream());
+  }
+}
