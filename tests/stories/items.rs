@@ -216,25 +216,13 @@ async fn the_recipes_do_what_their_page_says() {
         assert_eq!(run(&cluster, line).await.code, Some(3), "{line}");
     }
 
-    let family = "A family of at most six";
-    prints(recipe(family), true, "mia").await;
-    for (member, expected) in (3..=7).zip(["mia", "mia", "mia", "mia", "at most 6"]) {
-        let join = format!("holdfast account create --id noah\n{}", transaction(family));
-        prints(&join.replace("noah", &format!("m{member}")), member < 7, expected).await;
-    }
-    assert!(
-        !run(&cluster, "account get m7")
-            .await
-            .json()
-            .to_string()
-            .contains("family")
-    );
-    prints(
-        &transaction(family).replace("mia", "m7"),
-        false,
-        "parts[0].writes[0].key",
-    )
-    .await;
+    prints(recipe("A limit per address"), true, "1").await;
+    let add = "holdfast item add - limits 203.0.113.7 9 --maximum 10";
+    prints(add, true, "10").await;
+    prints(add, false, "COUNTER_OUT_OF_BOUNDS").await;
+
+    prints(recipe("A sign-up with a code"), true, "created").await;
+    prints(transaction("A sign-up with a code"), false, "ITEM_NOT_FOUND").await;
 
     prints(recipe("A transfer"), true, "70, 30").await;
     prints(transaction("A transfer"), true, "40, 60").await;
@@ -249,6 +237,33 @@ async fn the_recipes_do_what_their_page_says() {
         run(&cluster, "item get noah credit balance --raw").await.stdout,
         "90"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_recipe_for_a_family_survives_merges_and_purges() {
+    let cluster = Cluster::single().await;
+    shell(&cluster, recipe("Recipes"), true).await;
+    shell(&cluster, recipe("A family of at most six"), true).await;
+    for (line, succeeds, expected) in [
+        ("account create --id zoe", true, ""),
+        (
+            "item put zoe seats f81d/2 --json 1",
+            false,
+            "ITEM_KEY_UNAVAILABLE",
+        ),
+        ("item put noah seats other/2 --json 1", false, "LIMIT_EXCEEDED"),
+        ("account merge zoe mia", true, ""),
+        ("item lookup seats f81d/1", true, "zoe"),
+        ("account unmerge mia", true, ""),
+        ("item lookup seats f81d/1", true, "mia"),
+        ("account purge noah --reason asked", true, ""),
+        ("item put zoe seats f81d/2 --json 1", true, ""),
+        ("account purge mia --reason asked", true, ""),
+        ("item lookup seats f81d/1", false, "ITEM_NOT_FOUND"),
+    ] {
+        let printed = shell(&cluster, &format!("holdfast {line}"), succeeds).await;
+        assert!(printed.contains(expected), "{line}: {printed}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -293,13 +293,12 @@ async fn chains_of_transfers_keep_their_sum_when_the_undo_is_killed() {
 
 #[tokio::test]
 async fn the_realms_items_go_back_with_their_transfers_but_a_used_invitation_stays_used() {
-    let (mut stage, client) = bank("", &["mia"]).await;
+    let (stage, client) = bank("", &["mia"]).await;
     let before = "collection set pool --owner realm --no-personal-data true --feed true --secret false
         item add - pool all 500
         item add - pool seats 3
         item put - pool motto --json 1";
     stage.script("", before).await;
-    stage.back_up().await;
     transact(
         &client,
         "job",
@@ -331,4 +330,31 @@ async fn the_realms_items_go_back_with_their_transfers_but_a_used_invitation_sta
     assert_eq!(balances(&client, &["mia"]).await, [100]);
     let zoe = call!(client, get_account, { "name": api::account_name("zoe") }).unwrap();
     assert_eq!(zoe.account.unwrap().state(), v1::AccountState::Active);
+}
+
+#[tokio::test]
+async fn the_price_of_an_expired_card_goes_back_only_if_the_card_was_not_spent() {
+    let (stage, client) = bank("", &["mia", "noah"]).await;
+    stage
+        .ok("collection set cards --owner realm --default-ttl 8s --feed true --secret false")
+        .await;
+    for buyer in ["mia", "noah"] {
+        transact(
+            &client,
+            "job",
+            &[
+                add(buyer, "credit/balance", -10),
+                add("-", &format!("cards/{buyer}"), 10),
+            ],
+        )
+        .await;
+    }
+    transact(&client, "shop", &[add("-", "cards/noah", -10)]).await;
+    tokio::time::sleep(std::time::Duration::from_secs(9)).await;
+    let left = [
+        ["-", "items.cards", "CHANGED"],
+        ["noah", "items.credit/balance", "TIED"],
+    ];
+    leaves(&stage, UNDO, &left).await;
+    assert_eq!(balances(&client, &["mia", "noah"]).await, [100, 90]);
 }

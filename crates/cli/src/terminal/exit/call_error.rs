@@ -91,7 +91,8 @@ fn clock_error(error: &ClientError) -> Option<String> {
     }
     let fact = |key: &str| error.metadata.get(key)?.parse::<u64>().ok();
     let (word, bound_ms) = match error.reason.as_str() {
-        "REQUEST_ID_EXPIRED" => ("slow", fact("oldest_birth_ms")),
+        // The retry of a take gets this reason without a bound, if its value is gone.
+        "REQUEST_ID_EXPIRED" => ("slow", Some(fact("oldest_birth_ms")?)),
         "REQUEST_ID_FROM_FUTURE" => ("fast", fact("latest_birth_ms")),
         _ => return None,
     };
