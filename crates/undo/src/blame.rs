@@ -72,8 +72,6 @@ struct Blame<'b> {
     shares: Vec<Share>,
     /// The fields of all shares.
     tied: BTreeSet<Field>,
-    /// The tied items that have expired by now, with their shares. They have no marks.
-    lapsed: BTreeMap<Field, Vec<usize>>,
     is_new: bool,
     /// Whether anyone but the job has done something with the account.
     is_used: bool,
@@ -95,7 +93,6 @@ pub(crate) fn plan(
         repaired: BTreeMap::new(),
         shares: Vec::new(),
         tied: BTreeSet::new(),
-        lapsed: BTreeMap::new(),
         is_new: false,
         is_used: false,
     };
@@ -260,14 +257,14 @@ impl Blame<'_> {
                     false => share.fields.push(change.field.clone()),
                 }
             }
+            // It cannot come back, and a gift card may have been spent before its end.
+            let mut values = change.from.iter().chain(&change.to);
             if any(&tying, &change.field)
-                && matches!(change.to, Some(Value::Item(_)))
-                && from.or(to).is_none()
+                && values.any(|one| matches!(one, Value::Item(_)) && !one.lasts(self.now))
             {
-                self.lapsed
-                    .entry(change.field.clone())
-                    .or_default()
-                    .push(self.shares.len());
+                share
+                    .conflict
+                    .get_or_insert(Conflict::NotAtomic("an item of its transaction has expired"));
             }
             share.ties.extend(handovers);
         }
@@ -283,26 +280,6 @@ impl Blame<'_> {
         Some(self.shares.len() - 1)
     }
 
-    /// A gift card may have been spent before it expired. Then its price must not go back.
-    fn note_spent(&mut self, entry: &Entry) {
-        for change in &entry.changes {
-            let spends = |event: &Event| {
-                names(event, &change.field)
-                    && (change.to.is_none() || !is_own(self.job, event))
-                    && event.value.request_id.is_some()
-            };
-            // A merge takes items away without naming them.
-            let has_moved = || !entry.events.iter().any(|event| names(event, &change.field));
-            if self.lapsed.contains_key(&change.field) && (entry.events.iter().any(spends) || has_moved()) {
-                for share in self.lapsed.remove(&change.field).unwrap_or_default() {
-                    self.shares[share].fields.push(change.field.clone());
-                }
-            } else if change.to.is_none() {
-                self.lapsed.remove(&change.field);
-            }
-        }
-    }
-
     /// The values before and after a change, unless they have ended by now.
     fn lasting<'c>(&self, change: &'c Change) -> [Option<&'c Value>; 2] {
         [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.lasts(self.now)))
@@ -311,7 +288,6 @@ impl Blame<'_> {
     fn entry(&mut self, entry: &Entry) {
         let (own, others): (Vec<_>, Vec<_>) = entry.events.iter().partition(|event| is_own(self.job, event));
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
-        self.note_spent(entry);
         let share = self.share(entry, &own, &others);
         // Holdfast removes what has expired without a request id. That only completes the job's
         // change.

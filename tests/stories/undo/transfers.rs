@@ -333,10 +333,10 @@ async fn the_realms_items_go_back_with_their_transfers_but_a_used_invitation_sta
 }
 
 #[tokio::test]
-async fn the_price_of_an_expired_card_goes_back_only_if_the_card_was_not_spent() {
+async fn a_transaction_stays_whole_once_its_item_has_expired() {
     let (stage, client) = bank("", &["mia", "noah"]).await;
     stage
-        .ok("collection set cards --owner realm --default-ttl 8s --feed true --secret false")
+        .ok("collection set cards --owner realm --default-ttl 2s --feed true --secret false")
         .await;
     for buyer in ["mia", "noah"] {
         transact(
@@ -350,11 +350,8 @@ async fn the_price_of_an_expired_card_goes_back_only_if_the_card_was_not_spent()
         .await;
     }
     transact(&client, "shop", &[add("-", "cards/noah", -10)]).await;
-    tokio::time::sleep(std::time::Duration::from_secs(9)).await;
-    let left = [
-        ["-", "items.cards", "CHANGED"],
-        ["noah", "items.credit/balance", "TIED"],
-    ];
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    let left = ["mia", "noah"].map(|id| [id, "items.credit/balance", "NOT_ATOMIC"]);
     leaves(&stage, UNDO, &left).await;
-    assert_eq!(balances(&client, &["mia", "noah"]).await, [100, 90]);
+    assert_eq!(balances(&client, &["mia", "noah"]).await, [90, 90]);
 }
