@@ -1,10 +1,13 @@
 package dev.holdfast.spring;
 
+import java.util.ArrayList;
 import java.util.List;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
+import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.config.annotation.authentication.builders.AuthenticationManagerBuilder;
@@ -14,8 +17,9 @@ import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.crypto.password.PasswordEncoder;
 
 /**
- * Uses a {@code UserDetailsService} bean wherever Spring would use it without the starter. Spring
- * ignores that bean beside a single provider bean, so this runs just before Spring's configurers.
+ * Uses the application's only provider bean, or its {@code UserDetailsService} bean, wherever
+ * Spring would without the starter. Spring decides by the number of provider beans, and the starter
+ * adds one. So this runs just before Spring's configurers.
  */
 @Order(Ordered.LOWEST_PRECEDENCE - 5_200)
 final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
@@ -32,9 +36,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         new GlobalAuthenticationConfigurerAdapter() {
           @Override
           public void configure(AuthenticationManagerBuilder manager) {
-            if (!manager.isConfigured()
-                && beans.getBeanNamesForType(AuthenticationProvider.class).length == 1
-                && beans.getBeanNamesForType(UserDetailsService.class).length == 1) {
+            if (!manager.isConfigured()) {
               providers().forEach(manager::authenticationProvider);
             }
           }
@@ -42,6 +44,22 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
   }
 
   private List<AuthenticationProvider> providers() {
+    List<String> own = new ArrayList<>(namesOf(AuthenticationProvider.class));
+    own.removeAll(namesOf(PasswordLogins.class));
+    boolean hasUsers = namesOf(UserDetailsService.class).size() == 1;
+    // Without such users, Spring turns to a manager bean, which may combine both providers.
+    if (own.size() == 1 && (hasUsers || namesOf(AuthenticationManager.class).isEmpty())) {
+      var only = beans.getBean(own.get(0), AuthenticationProvider.class);
+      return only.supports(UsernamePasswordAuthenticationToken.class) ? List.of(only) : List.of();
+    }
+    return own.isEmpty() && hasUsers ? ofUsers() : List.of();
+  }
+
+  private List<String> namesOf(Class<?> type) {
+    return List.of(beans.getBeanNamesForType(type));
+  }
+
+  private List<AuthenticationProvider> ofUsers() {
     var dao = new DaoAuthenticationProvider(beans.getBean(UserDetailsService.class));
     beans.getBeanProvider(PasswordEncoder.class).ifUnique(dao::setPasswordEncoder);
     beans

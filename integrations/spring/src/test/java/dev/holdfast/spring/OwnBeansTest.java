@@ -218,8 +218,9 @@ class OwnBeansTest extends WithNode {
     assertEquals(IN, post("ada@example.com", PASSWORD));
   }
 
-  @Test
-  void anOwnProviderMayCheckTheSecondFactor() throws Exception {
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void anOwnProviderMayCheckTheSecondFactor(boolean isBean) throws Exception {
     var own =
         new DaoAuthenticationProvider((UserDetailsService) this::details) {
           @Override
@@ -231,10 +232,14 @@ class OwnBeansTest extends WithNode {
                 user, UsernamePasswordAuthenticationToken.unauthenticated("", password));
           }
         };
-    start(chain -> chain.authenticationProvider(own));
+    if (isBean) {
+      start(chain -> {}, own, (UserDetailsService) this::details);
+    } else {
+      start(chain -> chain.authenticationProvider(own));
+    }
     assertEquals(WRONG, post("app@example.com", PASSWORD));
     assertEquals(IN, post("app@example.com", PASSWORD + "/code"));
-    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals(isBean ? WRONG : IN, post("ada@example.com", PASSWORD));
   }
 
   @Test
