@@ -92,8 +92,8 @@ final class CheckedProviders implements BeanPostProcessor {
       providers.replaceAll(
           one ->
               one instanceof PasswordLogins accounts
-                  ? new OwnUsersFirst(accounts, tablesOf(providers, field(manager, "parent")))
-                  : one);
+                  ? new OwnUsersFirst(accounts, tablesOf(providers, field(manager, "parent")), true)
+                  : OwnProvider.ifNeeded(one));
       if (!providers.equals(manager.getProviders())) {
         new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
       }

@@ -4,15 +4,19 @@ import dev.holdfast.LoginRecord;
 import java.lang.ref.WeakReference;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Stream;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
+import org.springframework.security.core.GrantedAuthority;
 import org.springframework.security.core.context.SecurityContextHolder;
 import org.springframework.security.core.userdetails.UserDetails;
 
@@ -21,11 +25,14 @@ import org.springframework.security.core.userdetails.UserDetails;
  *
  * <p>Spring asks provider after provider until one admits. So if a table of users knows the account
  * under any identifier, this provider leaves the login to that table. A table that knows only the
- * ID may exist just for "remember me". It can refuse, but the principal is a {@link HoldfastUser}.
+ * ID may exist just for "remember me". It can refuse and has the authorities, but the principal is
+ * a {@link HoldfastUser}.
  *
  * @param tables those of this manager and its parents. Those of a child call {@link #noteRefusal}
+ * @param isAskedFor whether the application has added the starter's provider itself. Only then may
+ *     an account log in that its tables lack, or that its own provider has refused
  */
-record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables)
+record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables, boolean isAskedFor)
     implements AuthenticationProvider {
   private record Refusals(WeakReference<Authentication> request, List<CheckedDaoProvider> tables) {}
 
@@ -51,7 +58,7 @@ record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables)
       }
     }
     if (all.isEmpty()) {
-      return logins.authenticate(request);
+      return isAskedFor || !OwnProvider.hasRefused(request) ? logins.authenticate(request) : null;
     }
     long startNs = System.nanoTime();
     LoginRecord account = logins.find(request.getName()).orElse(null);
@@ -76,24 +83,39 @@ record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables)
 
   private Authentication asAccount(
       Authentication request, LoginRecord account, List<CheckedDaoProvider> all, long startNs) {
-    Authentication login = logins.authenticate(request);
-    // The identifier may have moved to an account that no table was asked about.
-    if (account == null || !account.accountId().equals(login.getName())) {
+    Map<CheckedDaoProvider, UserDetails> users = new LinkedHashMap<>();
+    String id = account == null ? null : account.accountId();
+    for (CheckedDaoProvider table : all) {
+      Optional.ofNullable(id).flatMap(table::find).ifPresent(user -> users.put(table, user));
+    }
+    if (users.isEmpty() && !isAskedFor) {
       throw logins.refusal(startNs);
     }
-    String id = account.accountId();
-    for (CheckedDaoProvider table : all) {
-      UserDetails user = table.find(id).orElse(null);
-      if (user == null) {
-        continue;
-      }
+    Authentication login = logins.authenticate(request);
+    // The identifier may have moved to an account that no table was asked about.
+    if (!login.getName().equals(id)) {
+      throw logins.refusal(startNs);
+    }
+    for (var found : users.entrySet()) {
+      UserDetails user = found.getValue();
       if (!PasswordLogins.hasOtherPassword(user, account, request)) {
-        table.checkStatus(user);
-      } else if (!logins.isNameOfAnother(id)) {
+        found.getKey().checkStatus(user);
+        login = withAuthoritiesOf(user, login);
+      } else if (!isAskedFor || !logins.isNameOfAnother(id)) {
         throw logins.refusal(startNs);
       }
     }
     return login;
+  }
+
+  /** What Spring has added stays, such as the authority that names the factor. */
+  private static Authentication withAuthoritiesOf(UserDetails user, Authentication login) {
+    Set<GrantedAuthority> granted = new LinkedHashSet<>(login.getAuthorities());
+    granted.removeAll(((UserDetails) login.getPrincipal()).getAuthorities());
+    granted.addAll(user.getAuthorities());
+    var as = UsernamePasswordAuthenticationToken.authenticated(login.getPrincipal(), null, granted);
+    as.setDetails(login.getDetails());
+    return as;
   }
 
   private static Optional<String> nameIn(

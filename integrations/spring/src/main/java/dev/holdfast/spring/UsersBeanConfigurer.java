@@ -37,13 +37,13 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
           @Override
           public void configure(AuthenticationManagerBuilder manager) {
             if (!manager.isConfigured()) {
-              providers().forEach(manager::authenticationProvider);
+              providers(manager).forEach(manager::authenticationProvider);
             }
           }
         });
   }
 
-  private List<AuthenticationProvider> providers() {
+  private List<AuthenticationProvider> providers(AuthenticationManagerBuilder global) {
     List<String> own = new ArrayList<>(namesOf(AuthenticationProvider.class));
     own.removeAll(namesOf(PasswordLogins.class));
     boolean hasUsers = namesOf(UserDetailsService.class).size() == 1;
@@ -52,14 +52,25 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
       var only = beans.getBean(own.get(0), AuthenticationProvider.class);
       return only.supports(UsernamePasswordAuthenticationToken.class) ? List.of(only) : List.of();
     }
-    return own.isEmpty() && hasUsers ? ofUsers() : List.of();
+    if (!own.isEmpty()) {
+      return List.of();
+    }
+    var accounts = new OwnUsersFirst(beans.getBean(PasswordLogins.class), List.of(), false);
+    return hasUsers
+        ? ofUsers(accounts)
+        : List.of(new ManagerBeanFirst(() -> managerBesides(global.getObject()), accounts));
+  }
+
+  private AuthenticationManager managerBesides(AuthenticationManager global) {
+    AuthenticationManager bean = beans.getBeanProvider(AuthenticationManager.class).getIfUnique();
+    return bean == global ? null : bean;
   }
 
   private List<String> namesOf(Class<?> type) {
     return List.of(beans.getBeanNamesForType(type));
   }
 
-  private List<AuthenticationProvider> ofUsers() {
+  private List<AuthenticationProvider> ofUsers(OwnUsersFirst accounts) {
     var dao = new DaoAuthenticationProvider(beans.getBean(UserDetailsService.class));
     beans.getBeanProvider(PasswordEncoder.class).ifUnique(dao::setPasswordEncoder);
     beans
@@ -68,9 +79,8 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     beans
         .getBeanProvider(CompromisedPasswordChecker.class)
         .ifUnique(dao::setCompromisedPasswordChecker);
-    PasswordLogins logins = beans.getBean(PasswordLogins.class);
     return beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table
-        ? List.of(new OwnUsersFirst(logins, List.of(table)))
-        : List.of(dao, logins);
+        ? List.of(new OwnUsersFirst(accounts.logins(), List.of(table), false))
+        : List.of(dao, accounts);
   }
 }

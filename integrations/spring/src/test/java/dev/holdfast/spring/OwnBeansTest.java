@@ -219,8 +219,8 @@ class OwnBeansTest extends WithNode {
   }
 
   @ParameterizedTest
-  @ValueSource(booleans = {true, false})
-  void anOwnProviderMayCheckTheSecondFactor(boolean isBean) throws Exception {
+  @ValueSource(strings = {"bean", "manager", "chain", "before the starter"})
+  void anOwnProviderMayCheckTheSecondFactor(String place) throws Exception {
     var own =
         new DaoAuthenticationProvider((UserDetailsService) this::details) {
           @Override
@@ -232,14 +232,15 @@ class OwnBeansTest extends WithNode {
                 user, UsernamePasswordAuthenticationToken.unauthenticated("", password));
           }
         };
-    if (isBean) {
-      start(chain -> {}, own, (UserDetailsService) this::details);
-    } else {
-      start(chain -> chain.authenticationProvider(own));
+    switch (place) {
+      case "bean" -> start(chain -> {}, own, (UserDetailsService) this::details);
+      case "manager" -> start(chain -> {}, new ProviderManager(own));
+      case "chain" -> start(chain -> chain.authenticationProvider(own));
+      default -> start(chain -> addStarter(chain.authenticationProvider(own)));
     }
     assertEquals(WRONG, post("app@example.com", PASSWORD));
     assertEquals(IN, post("app@example.com", PASSWORD + "/code"));
-    assertEquals(isBean ? WRONG : IN, post("ada@example.com", PASSWORD));
+    assertEquals(place.endsWith("starter") ? IN : WRONG, post("ada@example.com", PASSWORD));
   }
 
   @Test
@@ -337,16 +338,10 @@ class OwnBeansTest extends WithNode {
     switch (place) {
       case "bean" -> start(chain -> chain.rememberMe(me -> me.alwaysRemember(true)), users);
       case "chain" -> start(chain -> chain.userDetailsService(users));
-      default ->
-          start(
-              chain ->
-                  chain.authenticationProvider(
-                      chain
-                          .getSharedObject(ApplicationContext.class)
-                          .getBean(PasswordLogins.class)),
-              users);
+      default -> start(OwnBeansTest::addStarter, users);
     }
     String address = "ada@example.com";
+    assertEquals(place.endsWith("starter") ? IN : WRONG, post(address, PASSWORD));
     var ada = User.withUsername(address).roles("ADMIN");
     table.put(address, ada);
     table.put("staff", User.withUsername("staff").password("{noop}own"));
@@ -376,11 +371,12 @@ class OwnBeansTest extends WithNode {
 
   @Test
   void aTableOfIdsCanRefuseButKeepsThePrincipal() throws Exception {
-    var ada = User.withUsername("ada").password("");
+    var ada = User.withUsername("ada").password("").roles("PENDING");
     UserDetailsService users = id -> Optional.of(ada).filter(one -> id.equals("ada")).get().build();
     start(chain -> {}, users);
     assertEquals(IN, post("ada@example.com", PASSWORD));
     assertEquals(HoldfastUser.class, latest.getPrincipal().getClass());
+    assertEquals("[ROLE_PENDING]", latest.getAuthorities().toString());
     ada.disabled(true);
     assertEquals("DisabledException", post("ada@example.com", PASSWORD));
     String other = "{bcrypt}" + new BCryptPasswordEncoder(4).encode("other");
@@ -391,7 +387,12 @@ class OwnBeansTest extends WithNode {
     person("stranger", other);
     holdfast.accounts().update("stranger", draft -> draft.username("ada"));
     assertEquals(WRONG, post("ada", "other"));
-    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  private static void addStarter(HttpSecurity chain) {
+    chain.authenticationProvider(
+        chain.getSharedObject(ApplicationContext.class).getBean(PasswordLogins.class));
   }
 
   private void revokePassword(String id) {

@@ -1,0 +1,39 @@
+package dev.holdfast.spring;
+
+import java.util.function.Supplier;
+import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.ProviderNotFoundException;
+import org.springframework.security.core.Authentication;
+
+/**
+ * Leaves a password to the application's manager bean, as Spring does without any provider bean.
+ *
+ * @param bean gives null if there is none, or if it is the manager that has this provider
+ */
+record ManagerBeanFirst(Supplier<AuthenticationManager> bean, AuthenticationProvider accounts)
+    implements AuthenticationProvider {
+  /** The bean may lead back here, through its parent. */
+  private static final ThreadLocal<Boolean> IS_ASKING = ThreadLocal.withInitial(() -> false);
+
+  @Override
+  public boolean supports(Class<?> request) {
+    return accounts.supports(request);
+  }
+
+  @Override
+  public Authentication authenticate(Authentication request) {
+    AuthenticationManager own = IS_ASKING.get() ? null : bean.get();
+    if (own == null) {
+      return accounts.authenticate(request);
+    }
+    IS_ASKING.set(true);
+    try {
+      return own.authenticate(request);
+    } catch (ProviderNotFoundException notForPasswords) {
+      return accounts.authenticate(request);
+    } finally {
+      IS_ASKING.remove();
+    }
+  }
+}
