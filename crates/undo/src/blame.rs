@@ -15,6 +15,7 @@ use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
 use crate::field::is_same;
+use crate::sets::Sets;
 use crate::survey::{Event, Survey};
 use crate::ties::{Tie, Ties};
 use crate::timeline::{Entry, Timeline};
@@ -193,6 +194,27 @@ fn may_take(entry: &Entry, field: &Field) -> bool {
         .any(|take| !is_shared || take.is_none_or(|stamp| naming().any(|event| event.stamp == stamp)))
 }
 
+/// The events of one entry, in groups that can go back without each other. All requests meet in the
+/// realm's items, so there only a common item joins them.
+fn independent<'e>(events: &[&'e Event]) -> Vec<Vec<&'e Event>> {
+    let places = |event: &'e Event| event.value.items.iter().map(|item| &item.place);
+    if events
+        .iter()
+        .any(|event| !event.value.account.is_realm() || places(event).any(|place| place.key.is_empty()))
+    {
+        return vec![events.to_vec()];
+    }
+    let (mut sets, mut first) = (Sets::default(), BTreeMap::new());
+    for (at, event) in (0..).zip(events) {
+        places(event).for_each(|place| sets.join(*first.entry(place).or_insert(at), at));
+    }
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (at, event) in (0..).zip(events) {
+        groups.entry(sets.root(at)).or_default().push(*event);
+    }
+    groups.into_values().collect()
+}
+
 fn any(events: &[&Event], field: &Field) -> bool {
     events.iter().any(|event| names(event, field))
 }
@@ -234,7 +256,7 @@ impl Blame<'_> {
         changes
     }
 
-    /// Notes the account's share in an entry. Returns its position, if the entry has ties.
+    /// Notes the share of these events in an entry. Returns its position, if they have ties.
     fn share(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
         let (mut share, mut tying, mut is_mixed) = (Share::default(), Vec::new(), false);
         for event in own {
@@ -262,9 +284,12 @@ impl Blame<'_> {
             if any(&tying, &change.field)
                 && values.any(|one| matches!(one, Value::Item(_)) && !one.lasts(self.now))
             {
-                share
-                    .conflict
-                    .get_or_insert(Conflict::NotAtomic("an item of its transaction has expired"));
+                let conflict = Conflict::NotAtomic("an item of its transaction has expired");
+                // Its earlier steps must stay, too.
+                if let Some(mark) = self.marks.get_mut(&change.field) {
+                    mark.conflict.get_or_insert(conflict.clone());
+                }
+                share.conflict.get_or_insert(conflict);
             }
             share.ties.extend(handovers);
         }
@@ -288,7 +313,10 @@ impl Blame<'_> {
     fn entry(&mut self, entry: &Entry) {
         let (own, others): (Vec<_>, Vec<_>) = entry.events.iter().partition(|event| is_own(self.job, event));
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
-        let share = self.share(entry, &own, &others);
+        let shares: Vec<usize> = independent(&own)
+            .iter()
+            .filter_map(|own| self.share(entry, own, &others))
+            .collect();
         // Holdfast removes what has expired without a request id. That only completes the job's
         // change.
         let asked: Vec<_> = others
@@ -317,7 +345,10 @@ impl Blame<'_> {
                 change.to.is_none() && change.from.as_ref().is_some_and(|one| !one.lasts(self.now));
             match (any(&own, &change.field), any(&others, &change.field)) {
                 (true, false) => {
-                    let share = share.filter(|at| self.shares[*at].fields.contains(&change.field));
+                    let share = shares
+                        .iter()
+                        .copied()
+                        .find(|at| self.shares[*at].fields.contains(&change.field));
                     self.by_job(change, entry, share);
                 }
                 (true, true) => self.give_up(change.field.clone(), Conflict::SameEntry),

@@ -333,25 +333,35 @@ async fn the_realms_items_go_back_with_their_transfers_but_a_used_invitation_sta
 }
 
 #[tokio::test]
-async fn a_transaction_stays_whole_once_its_item_has_expired() {
-    let (stage, client) = bank("", &["mia", "noah"]).await;
+async fn a_transaction_stays_whole_once_its_item_has_expired_but_its_neighbour_goes_back() {
+    let (stage, client) = bank("", &["ada", "mia", "noah"]).await;
+    let before = "collection set cards --owner realm --no-personal-data true --feed true --secret false
+        item add - cards noah 10";
+    stage.script("", before).await;
+    let [lasting, mut brief] = ["ada", "mia"].map(|id| {
+        let parts = [
+            add(id, "credit/balance", -10),
+            add("-", &format!("cards/{id}"), 10),
+        ];
+        json!({ "parent": api::REALM, "parts": parts, "context": { "actor": "job" } })
+    });
+    brief["parts"][1]["writes"][0]["ttl"] = "1s".into();
+    call!(client, batch_transact, { "parent": api::REALM, "transactions": [lasting, brief] }).unwrap();
     stage
-        .ok("collection set cards --owner realm --default-ttl 2s --feed true --secret false")
+        .script("--actor job", "item update - cards noah --ttl 8s")
         .await;
-    for buyer in ["mia", "noah"] {
-        transact(
-            &client,
-            "job",
-            &[
-                add(buyer, "credit/balance", -10),
-                add("-", &format!("cards/{buyer}"), 10),
-            ],
-        )
-        .await;
-    }
-    transact(&client, "shop", &[add("-", "cards/noah", -10)]).await;
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-    let left = ["mia", "noah"].map(|id| [id, "items.credit/balance", "NOT_ATOMIC"]);
+    transact(
+        &client,
+        "job",
+        &[add("-", "cards/noah", -10), add("noah", "credit/balance", 10)],
+    )
+    .await;
+    tokio::time::sleep(std::time::Duration::from_secs(9)).await;
+    let left = [
+        ["-", "items.cards/noah", "NOT_ATOMIC"],
+        ["mia", "items.credit/balance", "NOT_ATOMIC"],
+        ["noah", "items.credit/balance", "NOT_ATOMIC"],
+    ];
     leaves(&stage, UNDO, &left).await;
-    assert_eq!(balances(&client, &["mia", "noah"]).await, [90, 90]);
+    assert_eq!(balances(&client, &["ada", "mia", "noah"]).await, [100, 90, 110]);
 }
