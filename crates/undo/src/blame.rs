@@ -21,6 +21,8 @@ use crate::ties::{Tie, Ties};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
+const EXPIRED: Conflict = Conflict::NotAtomic("a transaction has used an expiry that has passed");
+
 /// What an undo wants for an account, and what that rests on.
 pub(crate) struct Plan {
     pub(crate) edit: Edit,
@@ -73,6 +75,8 @@ struct Blame<'b> {
     shares: Vec<Share>,
     /// The fields of all shares.
     tied: BTreeSet<Field>,
+    /// The items whose expiry keeps a transaction. All their other steps must stay with it.
+    lapsed: BTreeSet<Field>,
     is_new: bool,
     /// Whether anyone but the job has done something with the account.
     is_used: bool,
@@ -94,6 +98,7 @@ pub(crate) fn plan(
         repaired: BTreeMap::new(),
         shares: Vec::new(),
         tied: BTreeSet::new(),
+        lapsed: BTreeSet::new(),
         is_new: false,
         is_used: false,
     };
@@ -224,6 +229,7 @@ impl Blame<'_> {
     fn changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
         for (field, Mark { steps, conflict }) in std::mem::take(&mut self.marks) {
+            let conflict = conflict.or(self.lapsed.contains(&field).then_some(EXPIRED));
             let has_ties = steps.iter().any(|step| step.share.is_some());
             // The other fields of a new account go with it.
             if self.is_new && !has_ties {
@@ -284,12 +290,8 @@ impl Blame<'_> {
             if any(&tying, &change.field)
                 && values.any(|one| matches!(one, Value::Item(_)) && !one.lasts(self.now))
             {
-                let conflict = Conflict::NotAtomic("an item of its transaction has expired");
-                // Its earlier steps must stay, too.
-                if let Some(mark) = self.marks.get_mut(&change.field) {
-                    mark.conflict.get_or_insert(conflict.clone());
-                }
-                share.conflict.get_or_insert(conflict);
+                self.lapsed.insert(change.field.clone());
+                share.conflict.get_or_insert(EXPIRED);
             }
             share.ties.extend(handovers);
         }

@@ -345,10 +345,13 @@ async fn a_transaction_stays_whole_once_its_item_has_expired_but_its_neighbour_g
         ];
         json!({ "parent": api::REALM, "parts": parts, "context": { "actor": "job" } })
     });
-    brief["parts"][1]["writes"][0]["ttl"] = "1s".into();
+    brief["parts"][1]["writes"][0]["ttl"] = "8s".into();
     call!(client, batch_transact, { "parent": api::REALM, "transactions": [lasting, brief] }).unwrap();
     stage
-        .script("--actor job", "item update - cards noah --ttl 8s")
+        .script(
+            "--actor job",
+            "item update - cards noah --ttl 8s\nitem update - cards mia --remove-expiry",
+        )
         .await;
     transact(
         &client,
@@ -358,6 +361,7 @@ async fn a_transaction_stays_whole_once_its_item_has_expired_but_its_neighbour_g
     .await;
     tokio::time::sleep(std::time::Duration::from_secs(9)).await;
     let left = [
+        ["-", "items.cards/mia", "NOT_ATOMIC"],
         ["-", "items.cards/noah", "NOT_ATOMIC"],
         ["mia", "items.credit/balance", "NOT_ATOMIC"],
         ["noah", "items.credit/balance", "NOT_ATOMIC"],
