@@ -11,27 +11,27 @@ import org.springframework.security.core.Authentication;
  *
  * @param bean gives null if there is none, or if it is the manager that has this provider
  */
-record ManagerBeanFirst(Supplier<AuthenticationManager> bean, AuthenticationProvider accounts)
+record ManagerBeanFirst(Supplier<AuthenticationManager> bean, AuthenticationProvider otherwise)
     implements AuthenticationProvider {
   /** The bean may lead back here, through its parent. */
   private static final ThreadLocal<Boolean> IS_ASKING = ThreadLocal.withInitial(() -> false);
 
   @Override
   public boolean supports(Class<?> request) {
-    return accounts.supports(request);
+    return otherwise.supports(request);
   }
 
   @Override
   public Authentication authenticate(Authentication request) {
     AuthenticationManager own = IS_ASKING.get() ? null : bean.get();
     if (own == null) {
-      return accounts.authenticate(request);
+      return otherwise.authenticate(request);
     }
     IS_ASKING.set(true);
     try {
       return own.authenticate(request);
     } catch (ProviderNotFoundException notForPasswords) {
-      return accounts.authenticate(request);
+      return otherwise.authenticate(request);
     } finally {
       IS_ASKING.remove();
     }

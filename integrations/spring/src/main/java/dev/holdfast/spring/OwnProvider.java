@@ -5,7 +5,6 @@ import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.Authentication;
-import org.springframework.security.core.AuthenticationException;
 
 /** Notes the refusals of an application's provider, because Spring then asks the parent manager. */
 record OwnProvider(AuthenticationProvider own) implements AuthenticationProvider {
@@ -36,11 +35,8 @@ record OwnProvider(AuthenticationProvider own) implements AuthenticationProvider
 
   @Override
   public Authentication authenticate(Authentication request) {
-    try {
-      return own.authenticate(request);
-    } catch (AuthenticationException refusal) {
-      REFUSED.set(new WeakReference<>(request));
-      throw refusal;
-    }
+    // Spring asks further only after a refusal, which may be an exception or null.
+    REFUSED.set(new WeakReference<>(request));
+    return own.authenticate(request);
   }
 }

@@ -2,6 +2,7 @@ package dev.holdfast.spring;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.Supplier;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
@@ -15,6 +16,7 @@ import org.springframework.security.config.annotation.authentication.configurati
 import org.springframework.security.core.userdetails.UserDetailsPasswordService;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.crypto.password.PasswordEncoder;
+import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 
 /**
  * Uses the application's only provider bean, or its {@code UserDetailsService} bean, wherever
@@ -46,19 +48,35 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
   private List<AuthenticationProvider> providers(AuthenticationManagerBuilder global) {
     List<String> own = new ArrayList<>(namesOf(AuthenticationProvider.class));
     own.removeAll(namesOf(PasswordLogins.class));
-    boolean hasUsers = namesOf(UserDetailsService.class).size() == 1;
-    // Without such users, Spring turns to a manager bean, which may combine both providers.
-    if (own.size() == 1 && (hasUsers || namesOf(AuthenticationManager.class).isEmpty())) {
+    List<String> users = namesOf(UserDetailsService.class);
+    Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
+    PasswordLogins logins = beans.getBean(PasswordLogins.class);
+    var accounts = new ManagerBeanFirst(manager, new OwnUsersFirst(logins, List.of(), false));
+    if (own.size() == 1) {
       var only = beans.getBean(own.get(0), AuthenticationProvider.class);
-      return only.supports(UsernamePasswordAuthenticationToken.class) ? List.of(only) : List.of();
+      if (!only.supports(UsernamePasswordAuthenticationToken.class)) {
+        return List.of();
+      }
+      if (users.isEmpty() && only.getClass() == DaoAuthenticationProvider.class) {
+        // It is still unchecked, so its users are in memory.
+        return List.of(only, accounts);
+      }
+      // Without such users, a manager bean may combine both providers.
+      boolean isAlone = users.size() == 1 || namesOf(AuthenticationManager.class).isEmpty();
+      return List.of(isAlone ? only : new ManagerBeanFirst(manager, only));
     }
     if (!own.isEmpty()) {
       return List.of();
     }
-    var accounts = new OwnUsersFirst(beans.getBean(PasswordLogins.class), List.of(), false);
-    return hasUsers
-        ? ofUsers(accounts)
-        : List.of(new ManagerBeanFirst(() -> managerBesides(global.getObject()), accounts));
+    if (users.size() == 1) {
+      return ofUsers(logins, accounts);
+    }
+    if (users.stream().map(beans::getBean).allMatch(InMemoryUserDetailsManager.class::isInstance)) {
+      return List.of(accounts);
+    }
+    // Spring chooses none of several services, and no account may get past them.
+    var noUsers = new DaoAuthenticationProvider(new InMemoryUserDetailsManager());
+    return List.of(new ManagerBeanFirst(manager, noUsers));
   }
 
   private AuthenticationManager managerBesides(AuthenticationManager global) {
@@ -70,7 +88,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     return List.of(beans.getBeanNamesForType(type));
   }
 
-  private List<AuthenticationProvider> ofUsers(OwnUsersFirst accounts) {
+  private List<AuthenticationProvider> ofUsers(PasswordLogins logins, ManagerBeanFirst accounts) {
     var dao = new DaoAuthenticationProvider(beans.getBean(UserDetailsService.class));
     beans.getBeanProvider(PasswordEncoder.class).ifUnique(dao::setPasswordEncoder);
     beans
@@ -80,7 +98,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         .getBeanProvider(CompromisedPasswordChecker.class)
         .ifUnique(dao::setCompromisedPasswordChecker);
     return beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table
-        ? List.of(new OwnUsersFirst(accounts.logins(), List.of(table), false))
+        ? List.of(new OwnUsersFirst(logins, List.of(table), false))
         : List.of(dao, accounts);
   }
 }

@@ -232,15 +232,35 @@ class OwnBeansTest extends WithNode {
                 user, UsernamePasswordAuthenticationToken.unauthenticated("", password));
           }
         };
+    var noUsers = new InMemoryUserDetailsManager();
     switch (place) {
       case "bean" -> start(chain -> {}, own, (UserDetailsService) this::details);
-      case "manager" -> start(chain -> {}, new ProviderManager(own));
+      case "manager" -> start(chain -> {}, new ProviderManager(own), noUsers);
       case "chain" -> start(chain -> chain.authenticationProvider(own));
       default -> start(chain -> addStarter(chain.authenticationProvider(own)));
     }
     assertEquals(WRONG, post("app@example.com", PASSWORD));
     assertEquals(IN, post("app@example.com", PASSWORD + "/code"));
     assertEquals(place.endsWith("starter") ? IN : WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aProviderMayRefuseWithNull() throws Exception {
+    var own =
+        new DaoAuthenticationProvider((UserDetailsService) this::details) {
+          @Override
+          public Authentication authenticate(Authentication request) {
+            return null;
+          }
+        };
+    start(chain -> chain.authenticationProvider(own));
+    assertEquals("ProviderNotFoundException", post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void twoServicesLetNoAccountPass() throws Exception {
+    start(chain -> {}, new InMemoryUserDetailsManager(), (UserDetailsService) this::details);
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
 
   @Test
