@@ -409,6 +409,11 @@ impl Blame<'_> {
 
     fn by_job(&mut self, change: &Change, entry: &Entry, share: Option<usize>) {
         let [from, to] = self.lasting(change);
+        // Its earlier expiry would end an item whose sale may have to stay.
+        if matches!(change.from, Some(Value::Item(_))) && from.is_none() && self.tied.contains(&change.field)
+        {
+            self.lapsed.insert(change.field.clone());
+        }
         let conflict = self
             .marks
             .get(&Field::Other(change.field.group()))
