@@ -16,6 +16,7 @@ import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationManagerResolver;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
@@ -45,6 +46,7 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<SessionOwners> owners;
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
+  private volatile boolean hasOwnPasswords;
 
   CheckedProviders(
       Supplier<PasswordLogins> logins,
@@ -59,8 +61,24 @@ final class CheckedProviders implements BeanPostProcessor {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
+  /** Whether any filter chain or manager has users or checks of the application, not in memory. */
+  boolean hasOwnPasswords() {
+    return hasOwnPasswords;
+  }
+
+  /** Spring's plain provider stays unchecked only if its users are in memory. */
+  private static boolean checksOwnPasswords(AuthenticationProvider one) {
+    return !(one instanceof OwnUsersFirst || one instanceof ManagerBeanFirst)
+        && one.getClass() != DaoAuthenticationProvider.class
+        && one.supports(UsernamePasswordAuthenticationToken.class);
+  }
+
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
+    if (bean instanceof AuthenticationManager
+        && !bean.getClass().getName().startsWith("org.springframework.")) {
+      hasOwnPasswords = true;
+    }
     if (leadsToProviders(bean)) {
       replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     }
@@ -92,8 +110,12 @@ final class CheckedProviders implements BeanPostProcessor {
       providers.replaceAll(
           one ->
               one instanceof PasswordLogins accounts
-                  ? new OwnUsersFirst(accounts, tablesOf(providers, field(manager, "parent")), true)
-                  : OwnProvider.ifNeeded(one));
+                  ? new OwnUsersFirst(
+                      accounts, tablesOf(providers, field(manager, "parent")), () -> true)
+                  : one);
+      if (providers.stream().anyMatch(CheckedProviders::checksOwnPasswords)) {
+        hasOwnPasswords = true;
+      }
       if (!providers.equals(manager.getProviders())) {
         new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
       }

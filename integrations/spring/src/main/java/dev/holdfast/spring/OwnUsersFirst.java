@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
@@ -29,10 +30,11 @@ import org.springframework.security.core.userdetails.UserDetails;
  * a {@link HoldfastUser}.
  *
  * @param tables those of this manager and its parents. Those of a child call {@link #noteRefusal}
- * @param isAskedFor whether the application has added the starter's provider itself. Only then may
- *     an account log in that its tables lack, or that its own provider has refused
+ * @param admitsOthers whether an account may log in that no table knows. That is so if the
+ *     application has added the starter's provider itself, or checks no passwords of its own
  */
-record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables, boolean isAskedFor)
+record OwnUsersFirst(
+    PasswordLogins logins, List<CheckedDaoProvider> tables, BooleanSupplier admitsOthers)
     implements AuthenticationProvider {
   private record Refusals(WeakReference<Authentication> request, List<CheckedDaoProvider> tables) {}
 
@@ -58,7 +60,7 @@ record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables, boo
       }
     }
     if (all.isEmpty()) {
-      return isAskedFor || !OwnProvider.hasRefused(request) ? logins.authenticate(request) : null;
+      return admitsOthers.getAsBoolean() ? logins.authenticate(request) : null;
     }
     long startNs = System.nanoTime();
     LoginRecord account = logins.find(request.getName()).orElse(null);
@@ -88,7 +90,7 @@ record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables, boo
     for (CheckedDaoProvider table : all) {
       Optional.ofNullable(id).flatMap(table::find).ifPresent(user -> users.put(table, user));
     }
-    if (users.isEmpty() && !isAskedFor) {
+    if (users.isEmpty() && !admitsOthers.getAsBoolean()) {
       throw logins.refusal(startNs);
     }
     Authentication login = logins.authenticate(request);
@@ -101,7 +103,7 @@ record OwnUsersFirst(PasswordLogins logins, List<CheckedDaoProvider> tables, boo
       if (!PasswordLogins.hasOtherPassword(user, account, request)) {
         found.getKey().checkStatus(user);
         login = withAuthoritiesOf(user, login);
-      } else if (!isAskedFor || !logins.isNameOfAnother(id)) {
+      } else if (!admitsOthers.getAsBoolean() || !logins.isNameOfAnother(id)) {
         throw logins.refusal(startNs);
       }
     }

@@ -51,7 +51,8 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     List<String> users = namesOf(UserDetailsService.class);
     Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
-    var accounts = new ManagerBeanFirst(manager, new OwnUsersFirst(logins, List.of(), false));
+    CheckedProviders all = beans.getBean(CheckedProviders.class);
+    var accounts = new OwnUsersFirst(logins, List.of(), () -> !all.hasOwnPasswords());
     if (own.size() == 1) {
       var only = beans.getBean(own.get(0), AuthenticationProvider.class);
       if (!only.supports(UsernamePasswordAuthenticationToken.class)) {
@@ -72,7 +73,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
       return ofUsers(logins, accounts);
     }
     if (users.stream().map(beans::getBean).allMatch(InMemoryUserDetailsManager.class::isInstance)) {
-      return List.of(accounts);
+      return List.of(new ManagerBeanFirst(manager, accounts));
     }
     // Spring chooses none of several services, and no account may get past them.
     var noUsers = new DaoAuthenticationProvider(new InMemoryUserDetailsManager());
@@ -88,7 +89,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     return List.of(beans.getBeanNamesForType(type));
   }
 
-  private List<AuthenticationProvider> ofUsers(PasswordLogins logins, ManagerBeanFirst accounts) {
+  private List<AuthenticationProvider> ofUsers(PasswordLogins logins, OwnUsersFirst accounts) {
     var dao = new DaoAuthenticationProvider(beans.getBean(UserDetailsService.class));
     beans.getBeanProvider(PasswordEncoder.class).ifUnique(dao::setPasswordEncoder);
     beans
@@ -98,7 +99,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         .getBeanProvider(CompromisedPasswordChecker.class)
         .ifUnique(dao::setCompromisedPasswordChecker);
     return beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table
-        ? List.of(new OwnUsersFirst(logins, List.of(table), false))
+        ? List.of(new OwnUsersFirst(logins, List.of(table), () -> false))
         : List.of(dao, accounts);
   }
 }

@@ -232,10 +232,9 @@ class OwnBeansTest extends WithNode {
                 user, UsernamePasswordAuthenticationToken.unauthenticated("", password));
           }
         };
-    var noUsers = new InMemoryUserDetailsManager();
     switch (place) {
       case "bean" -> start(chain -> {}, own, (UserDetailsService) this::details);
-      case "manager" -> start(chain -> {}, new ProviderManager(own), noUsers);
+      case "manager" -> start(chain -> {}, new ProviderManager(own));
       case "chain" -> start(chain -> chain.authenticationProvider(own));
       default -> start(chain -> addStarter(chain.authenticationProvider(own)));
     }
@@ -255,6 +254,15 @@ class OwnBeansTest extends WithNode {
         };
     start(chain -> chain.authenticationProvider(own));
     assertEquals("ProviderNotFoundException", post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aChainForOperatorsAdmitsNoAccountIfCustomersHaveAnotherManager() throws Exception {
+    var customers = new DaoAuthenticationProvider((UserDetailsService) this::details);
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    start(chain -> {}, operators, new ProviderManager(customers));
+    assertEquals(IN, post("root", "own"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
 
   @Test
