@@ -75,10 +75,6 @@ final class CheckedProviders implements BeanPostProcessor {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof AuthenticationManager
-        && !bean.getClass().getName().startsWith("org.springframework.")) {
-      hasOwnPasswords = true;
-    }
     if (leadsToProviders(bean)) {
       replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     }
@@ -103,6 +99,10 @@ final class CheckedProviders implements BeanPostProcessor {
     }
     if (!leadsToProviders(part) || !seen.add(part)) {
       return;
+    }
+    if (part instanceof AuthenticationManager
+        && !part.getClass().getName().startsWith("org.springframework.")) {
+      hasOwnPasswords = true;
     }
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
