@@ -134,6 +134,14 @@ pub(crate) trait Driver: Send + Sync + 'static {
         keys: Vec<String>,
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 
+    /// The etag of such a counter.
+    fn etag_of_counter(
+        &self,
+        call: Call<'_>,
+        collection: &str,
+        key: &str,
+    ) -> impl Future<Output = Result<u64, Failure>> + Send;
+
     /// Stores keys with their values.
     fn put(
         &self,
@@ -168,6 +176,18 @@ impl<D: Driver> AsAccounts<D> {
     }
 
     async fn read(&self, key: &str, is_gathered: bool) -> Result<Option<Found>, Failure> {
+        if let Some((collection, _)) = self.items.limit() {
+            let version = self
+                .driver
+                .etag_of_counter(self.call("-", is_gathered), collection, key)
+                .await?;
+            // A counter has no payload for the generator to check.
+            return Ok(Some(Found {
+                id: key.to_owned(),
+                version,
+                payload_bytes: VALUE_BYTES as usize,
+            }));
+        }
         let account = self.items.owner_of(key);
         self.driver.get(self.call(&account, is_gathered), key).await
     }

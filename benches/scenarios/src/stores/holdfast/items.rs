@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use holdfast_bench::messages::failure;
-use holdfast_bench::{Failure, Found};
+use holdfast_bench::{Class, Failure, Found};
 use holdfast_client::{CallOptions, Client, Gather, v1};
 
 use super::{CALL_LIMIT, client};
@@ -162,6 +162,16 @@ impl Driver for Clients {
             .await
             .map(drop)
             .map_err(failure)
+    }
+
+    async fn etag_of_counter(&self, call: Call<'_>, collection: &str, key: &str) -> Result<u64, Failure> {
+        let found = self
+            .of(call.client)
+            .1
+            .get_item(call.account, collection, key)
+            .await;
+        let etag = found.map_err(failure)?.and_then(|item| item.etag.parse().ok());
+        etag.ok_or_else(|| Failure::new(Class::Missing, "a counter does not exist"))
     }
 
     async fn put(&self, call: Call<'_>, mut items: Vec<(String, Vec<u8>)>) -> Result<(), Failure> {

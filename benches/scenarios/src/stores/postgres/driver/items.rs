@@ -163,6 +163,16 @@ impl Driver for Postgres {
             .map_err(|error| failure(&error))
     }
 
+    async fn etag_of_counter(&self, _: Call<'_>, collection: &str, key: &str) -> Result<u64, Failure> {
+        const ETAG: &str = "SELECT etag FROM limits WHERE collection = $1 AND key = $2";
+        let borrowed = self.pool.borrow_to_read().await?;
+        let row = borrowed.get()?.client.query_one(ETAG, &[&collection, &key]).await;
+        Ok(row
+            .map_err(|error| failure(&error))?
+            .get::<_, i64>(0)
+            .unsigned_abs())
+    }
+
     async fn put(&self, call: Call<'_>, items: Vec<(String, Vec<u8>)>) -> Result<(), Failure> {
         let stored = if call.is_gathered {
             self.shared_by(call.client)
