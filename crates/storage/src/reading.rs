@@ -75,17 +75,23 @@ impl<T> Reading<T> {
         if self.result.is_some() {
             return;
         }
+        let result = self.read(view, compute);
+        // Otherwise it may rest on rows that were left out.
+        if self.likely == Likely::Absent || !self.has_guesses() {
+            self.result = Some(result);
+        }
+    }
+
+    /// Remembers the rows that `read` asks for, so that a later computation finds them.
+    pub fn read<R>(&mut self, view: &Arc<dyn View>, read: impl FnOnce(Arc<dyn View>) -> R) -> R {
         let guessing = Arc::new(Guessing {
             view: view.clone(),
             likely: self.likely,
             rows: Mutex::new(std::mem::take(&mut self.rows)),
         });
-        let result = compute(guessing.clone());
+        let result = read(guessing.clone());
         self.rows = std::mem::take(&mut *guessing.rows.lock());
-        // Otherwise it may rest on rows that were left out.
-        if self.likely == Likely::Absent || !self.has_guesses() {
-            self.result = Some(result);
-        }
+        result
     }
 
     /// Continues on another view. The result is dropped if a row differs there. If only a file can

@@ -71,6 +71,11 @@ impl Collection {
         (self.unique_keys || self.of_realm.is_some()) && self.secret != Some(false)
     }
 
+    /// The lifetime of an item whose write names none, milliseconds. `None`: it does not expire.
+    pub fn usual_ttl_ms(&self) -> Option<u64> {
+        self.default_ttl_ms.or(self.ttl_max_ms())
+    }
+
     /// The longest lifetime that a write may give an item, milliseconds. `None`: any.
     pub fn ttl_max_ms(&self) -> Option<u64> {
         let rules = self.of_realm?;

@@ -9,6 +9,9 @@
 mod fate;
 
 pub use self::fate::Fate;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use crate::{Family, ShardId};
 
 /// The length of a prefix: a shard and a letter.
@@ -280,8 +283,14 @@ impl RowKind {
 
     /// The kinds of a family.
     pub fn in_family(family: Family) -> impl Iterator<Item = RowKind> {
-        let all = RowKind::ALL.iter().copied();
-        all.filter(move |kind| kind.family() == family)
+        // Each read and write of an item asks.
+        static KINDS: LazyLock<BTreeMap<Family, Vec<RowKind>>> = LazyLock::new(|| {
+            let all = || RowKind::ALL.iter().copied();
+            Family::ALL
+                .map(|family| (family, all().filter(|kind| kind.family() == family).collect()))
+                .into()
+        });
+        KINDS[&family].iter().copied()
     }
 
     /// Whether the row with this key is sealed with a data key, if the cluster has one. These are

@@ -112,7 +112,7 @@ async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>
                 .filter(|_| is_pass(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
-            // The realm's items have a single deadline, so that one may need many steps at once.
+            // The realm's items share one deadline, which may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, ENTRIES_MAX);
             unfinished
                 .extend(budget::urgent_if(urgent.is_some(), step(calls, duty, pace, rows, steps)).await?);

@@ -19,7 +19,7 @@ use crate::calls::call::Call;
 use crate::calls::leader_reads::Read;
 use crate::shard::reads::fresh_view;
 
-const NOT_COVERED: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, and freed blocks of disks";
+const NOT_COVERED: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, items in collections of the realm, and freed blocks of disks";
 
 impl Read for v1::GetErasureReceiptRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {

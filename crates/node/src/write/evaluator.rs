@@ -10,14 +10,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_accounts::{Operation, Request, Right, Versioned};
+use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, Right, Versioned, View as _, kind};
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::{reached, unlucky};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{ProposedView, Written};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::{self, RowView, encode_changes, encode_plan};
-use holdfast_types::{ClockDoubt, Erasure, Family, Millis, Payer, Realm, RealmNumber, Usage};
+use holdfast_types::{
+    AccountId, ClockDoubt, Erasure, Family, ItemPlace, Millis, Payer, Realm, RealmNumber, Usage,
+};
 use holdfast_wire::status::Reason;
 
 use super::evaluation::{self, NoPlan};
@@ -120,6 +122,14 @@ pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
     })
 }
 
+/// The item of a request, if it is only about one item of the realm.
+fn item_of_realm<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemPlace> {
+    let by_key = request.operation.transaction().filter(|one| one.by_key)?;
+    let [step] = &by_key.steps[..] else { return None };
+    let rules = realm.config.collections.get(&step.place.collection)?;
+    rules.of_realm.map(|_| &step.place)
+}
+
 /// A realm, and whether it is known to have had an account.
 type Rules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
@@ -160,9 +170,44 @@ impl Evaluator {
     pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<Verdict>]) {
         for (request, reading) in requests.iter().zip(readings) {
             give_way();
-            reading.compute(&self.applied, |rows| {
-                self.evaluate(request, self.rules(request.realm), rows)
-            });
+            if !self.read_for_the_realm(request, reading) {
+                reading.compute(&self.applied, |rows| {
+                    self.evaluate(request, self.rules(request.realm), rows)
+                });
+            }
+        }
+    }
+
+    /// Only reads the rows of a request for one item of the realm. Such requests all change one
+    /// inventory, so the sequencer would evaluate them again. Returns whether it has read the rows.
+    /// Otherwise the evaluation follows, and reports any error.
+    fn read_for_the_realm(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
+        if !request.operation.transaction().is_some_and(|one| one.by_key) {
+            return false;
+        }
+        let (Ok((realm, _)), Some(record)) = (self.rules(request.realm), RequestKey::of(request)) else {
+            return false;
+        };
+        let Some(place) = item_of_realm(request, &realm.value) else {
+            return false;
+        };
+        reading.read(&self.applied, |rows| {
+            let (rows, item) = (
+                self.rows_for(request, realm, rows),
+                ItemKey::new(&AccountId::realm(), place),
+            );
+            rows.get::<kind::Request>(&record).is_ok() && rows.get::<kind::Item>(&item).is_ok()
+        })
+    }
+
+    fn rows_for(&self, request: &Request, realm: Arc<Versioned<Realm>>, view: Arc<dyn View>) -> RowView {
+        let rows = self
+            .shard
+            .rows(view, realm)
+            .for_a_plan(&self.state, self.doubt.unconfirmed_ms);
+        match item_of_realm(request, rows.realm()) {
+            Some(_) => rows.without_account(&request.account),
+            None => rows,
         }
     }
 
@@ -213,10 +258,7 @@ impl Evaluator {
             {
                 realms::require_in_use(&realm.value)?;
             }
-            let rows = self
-                .shard
-                .rows(rows, realm.clone())
-                .for_a_plan(&self.state, self.doubt.unconfirmed_ms);
+            let rows = self.rows_for(request, realm.clone(), rows);
             let rows = rows.sharing(inhabited.unwrap_or_default());
             let decided = self.decide(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))

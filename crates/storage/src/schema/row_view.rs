@@ -83,6 +83,15 @@ impl RowView {
         }
     }
 
+    /// Tells the view of a plan that this id only places the record of its request. It then does
+    /// not look for an account with that id.
+    pub fn without_account(self, id: &AccountId) -> Self {
+        self.creations
+            .iter()
+            .for_each(|creations| creations.remember(id, &None));
+        self
+    }
+
     /// Shares with other views whether this realm has had an account. Once that is true, it stays
     /// true, so it need not be read again.
     pub fn sharing(self, inhabited: Arc<AtomicBool>) -> Self {

@@ -174,7 +174,7 @@ impl End {
                 };
             }
             Expiry::After(ms) => Some(ms),
-            Expiry::Default => rules.and_then(|rules| rules.default_ttl_ms.or(rules.ttl_max_ms())),
+            Expiry::Default => rules.and_then(|rules| rules.usual_ttl_ms()),
             Expiry::Never => None,
         };
         End {
