@@ -99,7 +99,7 @@ groups:
           summary: "The clock of {{ $labels.instance }} differs from its peers' clocks by {{ $value }} s."
 
       - alert: HoldfastCertificateExpires
-        expr: holdfast_certificate_expiry_seconds < 30 * 86400
+        expr: holdfast_certificate_expiry_seconds < holdfast_certificate_warning_seconds
         labels: { severity: warning }
         annotations:
           summary: "The certificate in tls.{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."

@@ -225,7 +225,8 @@ async fn all_certificates_are_renewed_without_a_lost_call() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_shows_certificates_that_expire_or_cannot_be_used() {
     let address = fresh_address();
-    let authority = Authority::new(address, "10d");
+    // A new certificate is valid from an hour ago, so this one is in the last quarter of its life.
+    let authority = Authority::new(address, "996s");
     let secured = Secured::start(&authority, address, 1);
     let cluster = &secured.cluster;
     let shows = async |words: &str| {
@@ -238,8 +239,9 @@ async fn the_status_shows_certificates_that_expire_or_cannot_be_used() {
     .await;
     assert!(!shows("CERTIFICATE_REFUSED").await);
     let metrics = http_get(&cluster.metrics_address(1), "/metrics").await;
-    let left = "holdfast_certificate_expiry_seconds{setting=\"cert\"} 86";
-    assert!(metrics.contains(left), "{metrics}");
+    let left = "holdfast_certificate_expiry_seconds{setting=\"cert\"} 9";
+    let warning = "holdfast_certificate_warning_seconds{setting=\"cert\"} 1149";
+    assert!(metrics.contains(left) && metrics.contains(warning), "{metrics}");
 
     let mut check = Command::new(binary());
     check

@@ -98,6 +98,8 @@ pub(crate) struct Tuning {
     pub(crate) root_key: bool,
     /// Whether Holdfast compresses what it sends to other regions.
     pub(crate) compress: bool,
+    /// Whether Holdfast has TLS, roles and an issuer of tokens.
+    pub(crate) tls: bool,
 }
 
 impl Default for Tuning {
@@ -108,6 +110,7 @@ impl Default for Tuning {
             readers: 8,
             root_key: true,
             compress: true,
+            tls: false,
         }
     }
 }

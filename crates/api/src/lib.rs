@@ -30,6 +30,9 @@ pub const BATCH_ITEMS_MAX: usize = 100;
 /// nodes of any other cluster.
 pub const CLUSTER_KEY: &str = "holdfast-cluster";
 
+/// Maximum size of a bearer token. All headers of a call in HTTP/2 may have 16 KiB together.
+pub const TOKEN_BYTES_MAX: usize = 12 << 10;
+
 /// Decodes the request of a call in a batch, with the limits and the errors of a single call.
 pub fn decode_request<M: prost::Name + Default>(bytes: bytes::Bytes) -> Result<M, tonic::Status> {
     #[cfg(not(madsim))]

@@ -28,6 +28,7 @@
 
 mod actor;
 mod holdfast;
+mod issuer;
 mod line;
 mod measurement;
 pub mod messages;
@@ -44,6 +45,7 @@ mod timer;
 mod workload;
 
 pub use holdfast::{Holdfast, HoldfastSession};
+pub use issuer::IssuerKey;
 pub use measurement::{Errors, Generator, Latency, Measurement, Prepared, Window};
 pub use plan::{Load, Options, Plan};
 pub use profile::Profile;

@@ -89,15 +89,12 @@ impl Call<'_> {
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let deadline = Instant::now() + self.options.deadline.unwrap_or(self.config.deadline);
-        let policy = RetryPolicy {
-            attempts_max: self.options.attempts_max.unwrap_or(self.config.attempts_max),
-            backoff: self.config.backoff,
-        };
+
         let traceparent = self.options.traceparent.clone().unwrap_or_else(fresh_traceparent);
         let mut free_moves = self.endpoints.len() as u32 - 1;
         let mut attempts = 0;
-        let mut unknown = false;
-        loop {
+        let (mut unknown, mut is_renewed) = (false, false);
+        let mut error = loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let limit = self.attempt_timeout.map_or(left, |timeout| timeout.min(left));
             attempts += 1;
@@ -112,8 +109,10 @@ impl Call<'_> {
                 Some(answer) => answer,
                 None => {
                     let left = until.saturating_duration_since(Instant::now());
-                    let request = self.request(message.clone(), left, &traceparent);
-                    tokio::time::timeout(left, send(target.channel, request)).await
+                    match self.request(message.clone(), left, &traceparent) {
+                        Ok(request) => tokio::time::timeout(left, send(target.channel, request)).await,
+                        Err(error) => break error,
+                    }
                 }
             };
             let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
@@ -129,7 +128,7 @@ impl Call<'_> {
                 Err(status) => status,
             };
 
-            let mut error = error_of(self.endpoints, &status, &target.address);
+            let error = error_of(self.endpoints, &status, &target.address);
             near.into_iter().for_each(|near| near.end(is_of_the_node(&error)));
             let hint = text(status.metadata(), LEADER_HINT).or_else(|| self.hint_in(&error));
             let news = learn(self.endpoints, &error, hint, &target.address);
@@ -139,11 +138,15 @@ impl Call<'_> {
                 left: deadline.saturating_duration_since(Instant::now()),
             };
             unknown |= !error.had_no_effect();
-            let step = match self.effect {
-                Effect::Plain if unknown => Step::GiveUp,
-                _ => policy.step(&error, progress, backoff::draw()),
-            };
-            if let Step::Retry { wait, elsewhere } = step {
+            if unknown && self.effect == Effect::Plain {
+                break error;
+            }
+            if self.endpoints.parties().renews_token_after(&error)
+                && !std::mem::replace(&mut is_renewed, true)
+            {
+                continue;
+            }
+            if let Step::Retry { wait, elsewhere } = self.policy().step(&error, progress, backoff::draw()) {
                 free_moves = free_moves.saturating_sub(elsewhere.into());
                 // A newly named leader has not been tried yet, so do not wait. From the third
                 // attempt on, wait anyway, because nodes may name each other.
@@ -153,8 +156,16 @@ impl Call<'_> {
                     continue;
                 }
             }
-            self.finish(&mut error, attempts, unknown);
-            return Err(error);
+            break error;
+        };
+        self.finish(&mut error, attempts, unknown);
+        Err(error)
+    }
+
+    fn policy(&self) -> RetryPolicy {
+        RetryPolicy {
+            attempts_max: self.options.attempts_max.unwrap_or(self.config.attempts_max),
+            backoff: self.config.backoff,
         }
     }
 
@@ -208,17 +219,17 @@ impl Call<'_> {
         }
     }
 
-    fn request<M>(&self, message: M, limit: Duration, traceparent: &str) -> Request<M> {
+    fn request<M>(&self, message: M, limit: Duration, traceparent: &str) -> Result<Request<M>, ClientError> {
         let mut request = Request::new(message);
         if !self.opens_stream {
             // Zero would mean that the deadline has already passed.
             request.set_timeout(limit.max(Duration::from_millis(1)));
         }
-        annotate(request.metadata_mut(), self.endpoints.parties(), traceparent);
+        annotate(request.metadata_mut(), self.endpoints.parties(), traceparent)?;
         if self.options.traceparent.is_none() {
             leave_sampling_to_node(request.metadata_mut());
         }
-        request
+        Ok(request)
     }
 }
 
@@ -300,14 +311,18 @@ pub(crate) fn learn(endpoints: &Endpoints, error: &ClientError, hint: Option<&st
 }
 
 /// Adds the caller, the cluster and the trace to a request.
-pub(crate) fn annotate(metadata: &mut MetadataMap, parties: &Parties, traceparent: &str) {
-    parties.add_to(metadata);
+pub(crate) fn annotate(
+    metadata: &mut MetadataMap,
+    parties: &Parties,
+    traceparent: &str,
+) -> Result<(), ClientError> {
     if let Ok(mut value) = traceparent.parse::<MetadataValue<Ascii>>() {
         // Every trace id is different. Marking it as sensitive keeps it out of HTTP/2's header
         // tables, where it would displace headers that repeat.
         value.set_sensitive(true);
         metadata.insert("traceparent", value);
     }
+    parties.add_to(metadata)
 }
 
 /// Says that this client exports no spans. The node then decides whether it exports the trace,

@@ -131,7 +131,9 @@ impl Watch {
                     self.stream = None;
                     let mut error = ClientError::from_status(&status);
                     error.outcome = Outcome::NotApplied;
-                    if !error.is_retryable() {
+                    if !self.client.shared.followers.parties().renews_token_after(&error)
+                        && !error.is_retryable()
+                    {
                         return Err(error);
                     }
                     tracing::debug!(code = ?error.code, reason = %error.reason, "resuming a stream of changes");

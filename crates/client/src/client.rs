@@ -12,6 +12,7 @@ use crate::endpoints::Endpoints;
 use crate::error::ClientError;
 use crate::gathering::Gatherer;
 use crate::near::{Near, Nearby};
+use crate::token::TokenSource;
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// Maximum size of a response, in bytes. The service's own limit is far lower.
@@ -58,7 +59,28 @@ impl Client {
     /// the caller's zone, or else of its region. The client learns of these from its endpoints, in
     /// the background. Until then, and without a near node, it chooses as usual.
     pub fn connect_near(config: ClientConfig, near: Near) -> Result<Self, InvalidEndpoint> {
-        let (connector, admin_connector) = (Connector::new(&config)?, Connector::new(&config)?);
+        Self::new(config, near, None)
+    }
+
+    /// Like [`connect_near`](Self::connect_near), with a bearer token that names the caller. It needs
+    /// [`ClientConfig::tls`]. Calls, watches and imports go on when the token is renewed.
+    pub fn connect_with_token(
+        config: ClientConfig,
+        near: Near,
+        token: TokenSource,
+    ) -> Result<Self, InvalidEndpoint> {
+        if config.tls.is_none() {
+            return Err(InvalidEndpoint {
+                endpoint: config.endpoints.join(","),
+                why: "a token needs TLS".into(),
+            });
+        }
+        Self::new(config, near, Some(token))
+    }
+
+    fn new(config: ClientConfig, near: Near, token: Option<TokenSource>) -> Result<Self, InvalidEndpoint> {
+        let (mut connector, mut admin_connector) = (Connector::new(&config)?, Connector::new(&config)?);
+        (connector.parties.token, admin_connector.parties.token) = (token.clone(), token);
         let start = crate::backoff::draw_index(config.endpoints.len());
         let accounts = Endpoints::new(&config.endpoints, connector.clone(), start)?;
         let followers = Endpoints::followers(&config.endpoints, connector.clone(), start)?;

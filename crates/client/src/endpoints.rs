@@ -210,7 +210,10 @@ impl Endpoints {
             return false;
         };
         let (mut node, mut request) = (NodeServiceClient::new(channel), Request::new(ListNodesRequest {}));
-        self.parties().add_to(request.metadata_mut());
+        // The next call reports why there is no token.
+        if self.parties().add_to(request.metadata_mut()).is_err() {
+            return false;
+        }
         let has_answered = match tokio::time::timeout(PROBE, node.list_nodes(request)).await {
             Ok(Ok(_)) => true,
             // Admin ports and older releases lack the method.

@@ -205,7 +205,10 @@ impl Node {
         };
         let (calls, mut replies): (Vec<_>, Vec<_>) = batch.into_iter().map(with_timeout).unzip();
         let mut request = Request::new(v1::BatchRequest { calls });
-        annotate(request.metadata_mut(), &self.parties, &fresh_traceparent());
+        if annotate(request.metadata_mut(), &self.parties, &fresh_traceparent()).is_err() {
+            // Alone, each call reports why there is no token.
+            return reply_to_all(replies.into_iter().flatten(), None);
+        }
         leave_sampling_to_node(request.metadata_mut());
         let mut stub = BatchServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let opened = stub.batch(request).await;

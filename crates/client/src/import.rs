@@ -37,6 +37,7 @@ use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
 use crate::methods::account_service;
+use crate::token::TokenSource;
 use window::{BATCH_ITEMS_MAX, Window};
 
 /// The options of an import.
@@ -328,6 +329,12 @@ impl Import {
     async fn open(&mut self) -> Result<Option<ImportEvent>, ClientError> {
         let shared = self.client.shared.clone();
         let target = shared.accounts.pick();
+        shared
+            .accounts
+            .parties()
+            .token
+            .iter()
+            .for_each(TokenSource::forget);
         let (items, queue) = mpsc::channel(self.options.window + 1);
         let _ = items.try_send(self.first_message());
         let outgoing = futures::stream::unfold(queue, |mut queue| async move {
@@ -339,7 +346,7 @@ impl Import {
             request.metadata_mut(),
             shared.accounts.parties(),
             &fresh_traceparent(),
-        );
+        )?;
         leave_sampling_to_node(request.metadata_mut());
         let opening = async {
             let mut service = account_service(target.channel);
@@ -458,7 +465,9 @@ impl Import {
     async fn recover(&mut self, mut error: ClientError) -> Result<(), ClientError> {
         if let Some(Connection { address, .. }) = self.connection.take() {
             let accounts = &self.client.shared.accounts;
-            if error.reason == DISK_FULL {
+            if accounts.parties().renews_token_after(&error) {
+                return Ok(());
+            } else if error.reason == DISK_FULL {
                 accounts.failed(&address);
             } else if error.is_retryable() {
                 learn(accounts, &error, None, &address);
@@ -529,7 +538,11 @@ fn not_opened(accounts: &Endpoints, status: &tonic::Status, address: &str) -> Cl
 fn is_permanent(error: &ClientError) -> bool {
     let refuses = matches!(
         error.code,
-        Code::DataLoss | Code::FailedPrecondition | Code::PermissionDenied | Code::Unimplemented
+        Code::DataLoss
+            | Code::FailedPrecondition
+            | Code::PermissionDenied
+            | Code::Unimplemented
+            | Code::Unauthenticated
     );
     refuses && error.retry_after.is_none()
 }

@@ -66,6 +66,7 @@ mod request_id;
 pub mod retry;
 mod state_export;
 mod stream;
+mod token;
 mod transport;
 
 pub use backoff::Backoff;
@@ -82,4 +83,5 @@ pub use near::Near;
 pub use personal_export::PersonalExport;
 pub use request_id::new_request_id;
 pub use state_export::StateExport;
+pub use token::TokenSource;
 pub use transport::InvalidEndpoint;

@@ -4,8 +4,10 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_api::CLUSTER_KEY;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
+use crate::error::{ClientError, Outcome};
+use crate::token::{TOKEN_EXPIRED, TokenSource};
 use crate::transport::InvalidEndpoint;
 
 /// The reason with which a node of another cluster refuses a call.
@@ -15,6 +17,7 @@ pub(crate) const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
 #[derive(Clone)]
 pub(crate) struct Parties {
     caller: Option<MetadataValue<Ascii>>,
+    pub(crate) token: Option<TokenSource>,
     cluster: Arc<OnceLock<MetadataValue<Ascii>>>,
 }
 
@@ -27,6 +30,7 @@ impl Parties {
                 endpoint: caller.to_owned(),
                 why: "a caller's name must be printable ASCII".into(),
             })?,
+            token: None,
             cluster: Arc::default(),
         })
     }
@@ -42,13 +46,31 @@ impl Parties {
         }
     }
 
-    pub(crate) fn add_to(&self, request: &mut MetadataMap) {
+    /// Whether a newer token may help after this error. The next request then asks for one.
+    pub(crate) fn renews_token_after(&self, error: &ClientError) -> bool {
+        let source = self.token.as_ref().filter(|_| error.reason == TOKEN_EXPIRED);
+        source.inspect(|source| source.forget()).is_some()
+    }
+
+    /// Fails without the token, because the call would then have another caller.
+    pub(crate) fn add_to(&self, request: &mut MetadataMap) -> Result<(), ClientError> {
+        if let Some(token) = &self.token {
+            let missing = |why| {
+                ClientError::local(
+                    Code::Unauthenticated,
+                    format!("cannot read the token: {why}"),
+                    Outcome::NotApplied,
+                )
+            };
+            request.insert("authorization", token.header().map_err(missing)?);
+        }
         if let Some(caller) = &self.caller {
             request.insert("holdfast-caller", caller.clone());
         }
         if let Some(cluster) = self.cluster.get() {
             request.insert(CLUSTER_KEY, cluster.clone());
         }
+        Ok(())
     }
 
     /// Learns the cluster from an answer. This must come before any address in it is used.

@@ -96,9 +96,11 @@ holdfast_metrics::table! {
     /// 1 while this node's disk is nearly full. As the leader, it then refuses new accounts and
     /// items
     gauge DISK_NEARLY_FULL = "holdfast_disk_nearly_full";
-    /// Time until the first certificate of a file expires, by setting (cert, ca); negative once it
-    /// has expired
+    /// Time until the first certificate of a file expires, by setting (cert, ca, client_ca);
+    /// negative once it has expired
     gauge CERTIFICATE_EXPIRY_SECONDS: Seconds = "holdfast_certificate_expiry_seconds";
+    /// The time left at which that certificate should have been renewed, by setting
+    gauge CERTIFICATE_WARNING_SECONDS: Seconds = "holdfast_certificate_warning_seconds";
     /// 1 while the certificate files have changed but cannot be used, so that the earlier
     /// certificates stay in use
     gauge CERTIFICATE_FILES_REFUSED = "holdfast_certificate_files_refused";

@@ -3,6 +3,7 @@
 mod batches;
 mod certificates;
 mod evidence;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +41,7 @@ impl World {
         World::configured(|_| {}).await
     }
 
-    async fn configured(change: fn(&mut Config)) -> Self {
+    async fn configured(change: impl Fn(&mut Config)) -> Self {
         let authority = Authority::new();
         let node = authority.sign(&[PEER, "localhost"]);
         let identity = |caller| (caller, authority.sign(&[&format!("{caller}.example")]));

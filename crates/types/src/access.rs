@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Millis, RealmId};
+use crate::{CallerPattern, Millis, PATTERN, RealmId, TOKEN_CALLER, is_reserved_name};
 
 /// What a caller may do. A caller may have several roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -145,6 +146,8 @@ pub enum AccessChange {
 pub enum AccessRefusal {
     /// The caller itself would not be an operator afterwards.
     CallerNoOperator,
+    /// Only tokens would name operators. The loss of their issuer would lock all of them out.
+    NoOperatorWithCertificate,
     /// There would be more than [`ACCESS_RULES_MAX`] rules.
     TooMany {
         /// The number of rules.
@@ -157,7 +160,8 @@ impl AccessRules {
     /// call is about, if any. An operator may make any call.
     pub fn allow(&self, caller: &str, realm: Option<&RealmId>, any_of: &[Role]) -> bool {
         let is_enough = |role: Role| role == Role::Operator || any_of.contains(&role);
-        self.roles.is_empty() || self.granted(caller, realm).any(is_enough)
+        (self.roles.is_empty() && !caller.starts_with(TOKEN_CALLER))
+            || self.granted(caller, realm).any(is_enough)
     }
 
     /// The roles of a caller, in this realm or in all. Empty if there are no rules.
@@ -178,15 +182,50 @@ impl AccessRules {
         let name = self.name_in_rules(caller);
         let there = realm.and_then(|realm| self.realm_roles.get(name)?.get(realm));
         let roles = self.roles.get(name).into_iter().chain(there).flatten();
-        roles.copied().filter(|role| *role != Role::None)
+        // An earlier release took a pattern for a name, and so let it have any role.
+        let is_pattern = name.starts_with(PATTERN);
+        roles.copied().filter(move |role| match role {
+            Role::None => false,
+            Role::Operator | Role::Mover => !is_pattern,
+            _ => true,
+        })
     }
 
-    fn name_in_rules<'a>(&self, caller: &'a str) -> &'a str {
+    /// The name whose rules count for a caller: its own, the longest pattern that matches, or that
+    /// of all others. Among patterns of one length, a refusal wins.
+    fn name_in_rules<'a>(&'a self, caller: &'a str) -> &'a str {
         if self.has_rule(caller) {
-            caller
-        } else {
-            OTHER_CALLERS
+            return caller;
         }
+        let matches = |name: &&str| {
+            CallerPattern::parse(&name[PATTERN.len()..]).is_ok_and(|pattern| pattern.matches(caller))
+        };
+        let refuses = |name: &str| {
+            self.roles
+                .get(name)
+                .is_some_and(|roles| roles.contains(&Role::None))
+        };
+        match self
+            .patterns()
+            .filter(matches)
+            .max_by_key(|name| (name.len(), refuses(name), *name))
+        {
+            Some(pattern) => pattern,
+            // An issuer may give tokens to anyone.
+            None if caller.starts_with(TOKEN_CALLER) => caller,
+            None => OTHER_CALLERS,
+        }
+    }
+
+    /// The names of the rules that are patterns. A name may occur twice.
+    pub fn patterns(&self) -> impl Iterator<Item = &str> {
+        fn of<T>(rules: &BTreeMap<String, T>) -> impl Iterator<Item = &str> {
+            let later = rules.range::<str, _>((Bound::Included(PATTERN), Bound::Unbounded));
+            later
+                .map(|(name, _)| name.as_str())
+                .take_while(|name| name.starts_with(PATTERN))
+        }
+        of(&self.roles).chain(of(&self.realm_roles))
     }
 
     fn has_rule(&self, caller: &str) -> bool {
@@ -194,10 +233,11 @@ impl AccessRules {
     }
 
     /// Gives a rule without roles to those of these callers that have no rule left. Otherwise the
-    /// loss of a role in one realm would give them the roles of all other callers.
+    /// loss of a role in one realm would give them the roles of a pattern or of all other callers.
     fn keep_apart<'a>(&mut self, callers: impl Iterator<Item = &'a String>) {
         for caller in callers {
-            if self.has_rule(OTHER_CALLERS) && !self.has_rule(caller) {
+            let has_wider_rule = self.has_rule(OTHER_CALLERS) || self.patterns().next().is_some();
+            if has_wider_rule && !self.has_rule(caller) {
                 self.roles.insert(caller.clone(), BTreeSet::from([Role::None]));
             }
         }
@@ -231,6 +271,12 @@ impl AccessRules {
             {
                 return Err(AccessRefusal::CallerNoOperator);
             }
+        }
+        let is_certified_operator = |(name, roles): (&String, &BTreeSet<Role>)| {
+            !is_reserved_name(name) && roles.contains(&Role::Operator)
+        };
+        if caller.starts_with(TOKEN_CALLER) && !roles.iter().any(is_certified_operator) {
+            return Err(AccessRefusal::NoOperatorWithCertificate);
         }
         let mut after = AccessRules {
             revision: self.revision + 1,
@@ -366,5 +412,40 @@ mod tests {
         };
         let open = rules.changed(&AccessChange::RemoveAll, "ops").unwrap();
         assert_eq!(open.revoked, rules.revoked);
+    }
+
+    #[test]
+    fn the_own_rule_counts_then_the_longest_pattern_then_the_rule_for_others() {
+        let roles = [
+            ("*", Role::Reader),
+            ("*.nodes.svc", Role::Operator),
+            ("a.shop.svc", Role::Login),
+            ("match:*.svc", Role::Application),
+            ("match:*.shop.svc", Role::None),
+            ("match:web.shop.*", Role::Login),
+            ("match:token:k8s:shop:*", Role::Pipeline),
+        ];
+        let rules = AccessRules {
+            roles: roles
+                .map(|(name, role)| (name.to_owned(), BTreeSet::from([role])))
+                .into(),
+            ..AccessRules::default()
+        };
+        for (caller, role) in [
+            ("a.shop.svc", Some(Role::Login)),
+            ("b.shop.svc", None),
+            ("web.shop.svc", None),
+            ("b.nodes.svc", Some(Role::Application)),
+            ("b.example", Some(Role::Reader)),
+            ("unverified:b.svc", Some(Role::Reader)),
+            ("token:k8s:shop:cart", Some(Role::Pipeline)),
+            ("token:k8s:b.svc", None),
+        ] {
+            assert_eq!(rules.roles_of(caller, None), Vec::from_iter(role), "{caller}");
+        }
+        assert!(!AccessRules::default().allow("token:k8s:shop:cart", None, &[]));
+        for wrong in ["shop", "*.*.svc", "token:*", "token:k8s*"] {
+            assert!(CallerPattern::parse(wrong).is_err(), "{wrong}");
+        }
     }
 }

@@ -117,6 +117,8 @@ features! {
         WholeLogins,
         /// Collections of the realm, and transactions that take, compare values and create.
         RealmItems,
+        /// Callers that are known by tokens, and patterns in rules.
+        Tokens,
     }
 }
 

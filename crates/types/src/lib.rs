@@ -24,6 +24,7 @@
 pub mod access;
 pub mod account;
 pub mod audit;
+mod caller_names;
 pub mod clock;
 pub mod credential;
 pub mod family;
@@ -53,6 +54,9 @@ pub use account::{
     Account, AccountState, Attribute, AttributeValue, Deletion, LegalHold, Merge, Restriction,
 };
 pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
+pub use caller_names::{
+    ANONYMOUS, CallerPattern, PATTERN, TOKEN_CALLER, UNVERIFIED, is_reserved_name, is_verified_name,
+};
 pub use clock::{Clock, ClockDoubt, Correction, Corrections, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,

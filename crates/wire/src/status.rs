@@ -419,6 +419,7 @@ fn code_of(reason: Reason) -> Code {
         | Reason::TooStale
         | Reason::TokenNotReached
         | Reason::ItemsMoving
+        | Reason::TokenNotChecked
         | Reason::ClockSkew => Code::Unavailable,
         Reason::Overloaded | Reason::DiskFull | Reason::RateShareUsed | Reason::StorageShareUsed => {
             Code::ResourceExhausted
@@ -426,7 +427,11 @@ fn code_of(reason: Reason) -> Code {
         Reason::DeadlineExceeded => Code::DeadlineExceeded,
         Reason::CursorExpired => Code::OutOfRange,
         Reason::WrongCluster | Reason::RoleMissing | Reason::CallerStopped => Code::PermissionDenied,
-        Reason::CertificateRevoked | Reason::CertificateExpired => Code::Unauthenticated,
+        Reason::CertificateRevoked
+        | Reason::CertificateExpired
+        | Reason::TokenInvalid
+        | Reason::TokenExpired
+        | Reason::IdentityNeeded => Code::Unauthenticated,
         Reason::Unimplemented => Code::Unimplemented,
         Reason::Internal | Reason::Unspecified => Code::Internal,
     }
@@ -440,7 +445,7 @@ fn usual_retry(reason: Reason) -> Option<Duration> {
         Reason::TokenNotReached | Reason::OutcomeUnknown | Reason::DeadlineExceeded | Reason::ItemsMoving => {
             100
         }
-        Reason::NoLeader | Reason::NodeNotServing | Reason::Overloaded => 250,
+        Reason::NoLeader | Reason::NodeNotServing | Reason::Overloaded | Reason::TokenNotChecked => 250,
         Reason::TooStale | Reason::ClockSkew | Reason::MembershipChangeInProgress | Reason::MemberLags => {
             1_000
         }

@@ -33,6 +33,8 @@ pub(crate) struct Job<'a> {
     pub(crate) region: Option<Region>,
     /// How old the state may be that reads see.
     pub(crate) staleness: Option<Duration>,
+    /// Whether the clients have a token instead of a certificate.
+    pub(crate) has_token: bool,
     /// Where each operation is reported.
     pub(super) trace: Option<Sender<Ended>>,
     pub(super) meter: Meter,

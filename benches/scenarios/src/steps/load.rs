@@ -66,6 +66,9 @@ pub(crate) struct Load {
     pub(super) region: Option<Region>,
     /// Holdfast's reads accept a state of this age.
     stale_ms: Option<u64>,
+    /// Call with a token instead of a certificate. This needs `tuning.tls`.
+    #[serde(default)]
+    token: bool,
     /// The stores that cannot do this.
     #[serde(default)]
     pub(super) except: Vec<&'static dyn System>,
@@ -412,6 +415,7 @@ impl Turn<'_> {
         let limit = load.and_then(|load| load.limit);
         let region = load.and_then(|load| load.region);
         let staleness = load.and_then(|load| load.stale_ms).map(Duration::from_millis);
+        let has_token = load.is_some_and(|load| load.token);
         let has_events = load.is_some_and(|load| !load.during.is_empty());
         Ok(move |signals: &Signals| {
             let job = Job {
@@ -423,6 +427,7 @@ impl Turn<'_> {
                 limit,
                 region,
                 staleness,
+                has_token,
                 trace: trace.clone(),
                 meter: meter.clone(),
                 signals,

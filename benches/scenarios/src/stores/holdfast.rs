@@ -1,5 +1,6 @@
 //! Holdfast's nodes. Its driver is the one of `holdfast bench`.
 
+mod callers;
 pub(crate) mod items;
 
 use std::fs;
@@ -45,6 +46,9 @@ impl System for Holdfast {
         if help.status.success() && site.tuning.root_key {
             ensure_root_key(&site.home)?;
             common += &format!("\n{ROOT_KEY_TABLE}");
+        }
+        if site.tuning.tls {
+            common += &callers::settings(site)?;
         }
         // A fill has as many streams as the default allows, which leaves none for a retry.
         let limits = format!(
@@ -93,6 +97,13 @@ impl System for Holdfast {
         })
     }
 
+    fn create_schema(&self, site: &Site) -> Result<()> {
+        match site.tuning.tls {
+            true => callers::give_roles(site),
+            false => Ok(()),
+        }
+    }
+
     fn leader(&self, site: &Site) -> Result<u64> {
         Ok(status_of_leader(site)?.0)
     }
@@ -123,10 +134,10 @@ impl System for Holdfast {
                 ..v1::Consistency::default()
             });
         }
-        let region = job.region;
+        let (region, has_token) = (job.region, job.has_token);
         let connect = || {
             (0..clients)
-                .map(|_| client_of(site, caller, region))
+                .map(|_| client_of(site, caller, region, has_token))
                 .collect::<Result<_>>()
         };
         match job.items {
@@ -146,17 +157,29 @@ impl System for Holdfast {
 
 /// One SDK client. This must be called in a runtime.
 pub(crate) fn client(site: &Site) -> Result<Client> {
-    client_of(site, "", None)
+    client_of(site, "", None, false)
 }
 
 /// A client that reads from the replicas of its region. If there are none, it calls the leader.
-fn client_of(site: &Site, caller: &str, region: Option<Region>) -> Result<Client> {
+fn client_of(site: &Site, caller: &str, region: Option<Region>, has_token: bool) -> Result<Client> {
     let config = ClientConfig {
         caller: caller.to_owned(),
         endpoints: site.layout.addresses(Endpoint::Client),
         admin_endpoints: site.layout.addresses(Endpoint::Admin),
+        tls: site
+            .tuning
+            .tls
+            .then(|| callers::tls(site, has_token))
+            .transpose()?,
         ..ClientConfig::default()
     };
+    if has_token {
+        return Ok(Client::connect_with_token(
+            config,
+            Near::default(),
+            callers::token(),
+        )?);
+    }
     let Some(region) = region.filter(|region| !site.replicas_in(*region).is_empty()) else {
         return Ok(Client::connect(config)?);
     };
@@ -204,6 +227,9 @@ pub(crate) fn command(site: &Site, words: &str) -> Command {
         [Endpoint::Client, Endpoint::Admin].map(|endpoint| site.layout.addresses(endpoint));
     let mut command = client_command(&site.program, &endpoints, &admin);
     command.args(words.split_whitespace()).current_dir(&site.home);
+    if site.tuning.tls {
+        command.envs(callers::VARIABLES);
+    }
     command
 }
 

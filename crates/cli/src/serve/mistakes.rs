@@ -75,6 +75,9 @@ pub(super) fn ignored_variables(
 /// cluster.
 fn names() -> Vec<(String, String)> {
     let of_tls = [
+        "client_ca",
+        "client_name",
+        "require_identity",
         "peer_name",
         "require_client_cert",
         "metrics",

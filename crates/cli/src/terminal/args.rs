@@ -8,7 +8,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use holdfast_client::{CallOptions, Client, ClientConfig, TlsOptions, v1};
+use holdfast_client::{CallOptions, Client, ClientConfig, Near, TlsOptions, TokenSource, v1};
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
@@ -132,6 +132,17 @@ pub(crate) struct Global {
     )]
     pub(crate) tls_server_name: Option<String>,
 
+    /// A file with a bearer token that names the caller. It is read again while the command runs.
+    #[arg(
+        long,
+        global = true,
+        env = "HOLDFAST_TOKEN_FILE",
+        value_name = "FILE",
+        hide_short_help = true,
+        help_heading = "Connection"
+    )]
+    pub(crate) token_file: Option<PathBuf>,
+
     /// Output format.
     #[arg(
         long,
@@ -155,6 +166,7 @@ impl Global {
             None if self.tls_cert.is_some() || self.tls_server_name.is_some() => {
                 return Err(Failure::usage("--tls-cert and --tls-server-name need --tls-ca"));
             }
+            None if self.token_file.is_some() => return Err(Failure::usage("--token-file needs --tls-ca")),
             None => None,
             Some(ca) => Some(TlsOptions {
                 ca_pem: pem::certificate(ca)?,
@@ -165,25 +177,30 @@ impl Global {
                 server_name: self.tls_server_name.clone(),
             }),
         };
-        Client::connect(ClientConfig {
+        let config = ClientConfig {
             endpoints: self.endpoints.clone(),
             admin_endpoints: self.admin_endpoints.clone(),
             caller: self.caller.clone(),
             tls,
             ..ClientConfig::default()
-        })
-        .and_then(|client| match self.expect_cluster {
-            Some(id) => client.of_cluster(&id.to_string()),
-            None => Ok(client),
-        })
-        .map_err(|error| {
-            let needs_ca = error.endpoint.trim().starts_with("https:") && self.tls_ca.is_none();
-            let failure = Failure::from(error);
-            match needs_ca {
-                true => failure.hint("add --tls-ca FILE to encrypt connections"),
-                false => failure,
-            }
-        })
+        };
+        let connected = match &self.token_file {
+            Some(file) => Client::connect_with_token(config, Near::default(), TokenSource::file(file)),
+            None => Client::connect(config),
+        };
+        connected
+            .and_then(|client| match self.expect_cluster {
+                Some(id) => client.of_cluster(&id.to_string()),
+                None => Ok(client),
+            })
+            .map_err(|error| {
+                let needs_ca = error.endpoint.trim().starts_with("https:") && self.tls_ca.is_none();
+                let failure = Failure::from(error);
+                match needs_ca {
+                    true => failure.hint("add --tls-ca FILE to encrypt connections"),
+                    false => failure,
+                }
+            })
     }
 
     /// Options for an ordinary call.

@@ -10,14 +10,16 @@
 //! - The caller of a change is checked again by the leader, which knows all rules.
 //! - The caller of a stream is checked every second while the stream runs.
 //!
-//! The same checks refuse a certificate that is revoked or out of date (`certificate`).
+//! The same checks refuse a certificate that is revoked or out of date (`certificate`), and a
+//! `token` that has ended.
 //!
 //! Each method declares its roles in the protocol, and each collection of items has its own
 //! ([`collections`]). A role may be limited to the realm that a request names. [`shown`] limits and
 //! records how many accounts a caller gets to see, whatever the method.
 
-pub(crate) mod certificate;
+mod certificate;
 pub(crate) mod shown;
+mod token;
 
 use std::time::Duration;
 
@@ -41,10 +43,16 @@ const CONFIRM: Duration = Duration::from_secs(3);
 /// How often the caller of a stream is checked.
 const CHECK_STREAM: Duration = Duration::from_secs(1);
 
-/// Refuses a caller without a valid certificate or a role for this method, by the rules that this
+/// Refuses a caller whose certificate or token no longer counts.
+pub(crate) fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
+    certificate::check(shard, call)?;
+    token::check(shard, call)
+}
+
+/// Refuses a caller without a valid identity or a role for this method, by the rules that this
 /// node has applied.
 pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
-    certificate::check(shard, call)?;
+    check_identity(shard, call)?;
     match callers {
         Callers::All => Ok(()),
         Callers::With(roles) => {
@@ -110,7 +118,7 @@ pub(crate) async fn admit_for_now(shard: &Shard, callers: Callers, call: &Call) 
 }
 
 /// Runs the work of a stream, and ends it when its caller loses the role for this method, its
-/// certificate is revoked or expires, or its realm is deleted.
+/// certificate or token ends, or its realm is deleted.
 pub(crate) async fn while_allowed(
     shard: &Shard,
     callers: Callers,

@@ -181,7 +181,7 @@ impl Drop for Unfinished<'_> {
 fn is_refusal(reason: Reason) -> bool {
     matches!(
         reason,
-        Reason::RoleMissing | Reason::CertificateRevoked | Reason::CertificateExpired
+        Reason::RoleMissing | Reason::CertificateRevoked | Reason::CertificateExpired | Reason::TokenExpired
     )
 }
 
@@ -189,6 +189,16 @@ fn is_refusal(reason: Reason) -> bool {
 pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
     let call = AuditedCall {
         error: reason_name(reason).to_owned(),
+        ..audited_call(call, method.name)
+    };
+    record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
+}
+
+/// Records that a call had a bad token, or no identity at all.
+pub(crate) fn unidentified(calls: &Calls, call: &Call, method: &Method, problem: &Problem) {
+    let call = AuditedCall {
+        error: reason_name(problem.reason).to_owned(),
+        reason: problem.metadata.get("cause").cloned().unwrap_or_default(),
         ..audited_call(call, method.name)
     };
     record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::methods::Method;
-use holdfast_types::{Actor, Caller, FieldViolation, RealmId};
-use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
-use holdfast_wire::status::Problem;
+use holdfast_types::{ANONYMOUS, Actor, Caller, FieldViolation, RealmId, UNVERIFIED, is_reserved_name};
+use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use tonic::Extensions;
 use tonic::metadata::MetadataMap;
 
 use crate::base::deadline::Deadline;
 use crate::base::trace::TraceContext;
-use crate::transport::{self, Presented, Shown, Tls};
+use crate::calls::{Calls, audit};
+use crate::node::Node;
+use crate::transport::{self, Presented, Shown, Token};
 
 /// The metadata key with which a caller without a certificate gives its name.
 const CALLER: &str = "holdfast-caller";
@@ -32,6 +33,8 @@ pub(crate) struct Call {
     pub(crate) realm: Option<RealmId>,
     /// The certificate that the caller has shown, if any.
     pub(crate) certificate: Option<Arc<Presented>>,
+    /// The token that names the caller, if any. It is not forwarded.
+    pub(crate) token: Option<Arc<Token>>,
     /// Where the call comes from. `None`: not known, as for a forwarded call.
     pub(crate) address: Option<IpAddr>,
     /// The trace that the call belongs to.
@@ -41,25 +44,39 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Reads the context of a public call. `tls`: this node's certificates, if it has any.
+    /// Reads the context of a public call.
     ///
     /// # Errors
-    /// If the name that the caller gives is not valid, or its certificate has no usable name.
+    /// If the caller has no usable name or a bad token, or lacks an identity that this node demands.
     pub(crate) fn of(
-        tls: Option<&Tls>,
+        calls: &Calls,
         metadata: &MetadataMap,
         connection: &Extensions,
         method: &Method,
         trace: &TraceContext,
     ) -> Result<Self, Problem> {
-        Ok(Call {
-            caller: caller(tls.map_or(Shown::NotAsked, |tls| tls.shown(connection)), metadata)?,
+        let node = &calls.node;
+        let shown = node
+            .tls
+            .as_ref()
+            .map_or(Shown::NotAsked, |tls| tls.shown(connection));
+        let token = token(node, &shown, metadata, connection);
+        let call = Call {
+            caller: match &token {
+                Ok(Some(token)) => token.caller.clone(),
+                Ok(None) => caller(shown, metadata)?,
+                // With names of its own choice, a stranger could fill the audit log.
+                Err(_) => caller(shown, &MetadataMap::new())?,
+            },
             realm: None,
             certificate: transport::caller_certificate(connection),
+            token: None,
             address: transport::caller_address(connection),
             trace: trace.clone(),
             deadline: Deadline::of_call(metadata, method.deadline, method.deadline_max),
-        })
+        };
+        let token = token.inspect_err(|problem| audit::unidentified(calls, &call, method, problem))?;
+        Ok(Call { token, ..call })
     }
 
     /// The context of work that the cluster does by itself.
@@ -68,6 +85,7 @@ impl Call {
             caller: Caller::new(THE_CLUSTER),
             realm: None,
             certificate: None,
+            token: None,
             address: None,
             trace: TraceContext::fresh(),
             deadline: Deadline::after(within),
@@ -106,11 +124,38 @@ pub(crate) fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
     }
 }
 
-/// The name of a caller. With a certificate, it is always the name in the certificate. A name that
+/// The token of a call. A bad one is refused even beside a good certificate.
+fn token(
+    node: &Node,
+    shown: &Shown,
+    metadata: &MetadataMap,
+    connection: &Extensions,
+) -> Result<Option<Arc<Token>>, Problem> {
+    let (Some(tls), Some(section)) = (&node.tls, &node.config.tls) else {
+        return Ok(None);
+    };
+    let token = tls.token(metadata, connection, &*node.clock)?;
+    if token.is_none() && *shown == Shown::Nothing && section.require_identity {
+        return Err(Problem::new(
+            Reason::IdentityNeeded,
+            "this node needs a client certificate or a token",
+        ));
+    }
+    Ok(token)
+}
+
+/// The name of a caller without a token. With a certificate, it is the name in that. A name that
 /// is not valid is refused, not replaced: under another name, the caller would not find the records
 /// of its earlier requests.
 pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Problem> {
     let apart = match shown {
+        Shown::Name(name) if is_reserved_name(&name) => {
+            let otherwise = "must not have a name that begins with `token:` or `match:`";
+            return Err(Problem::invalid(vec![FieldViolation::new(
+                "client certificate",
+                otherwise,
+            )]));
+        }
         Shown::Name(name) => return Ok(Caller::new(name)),
         Shown::Nameless => {
             let otherwise = "must have a DNS name, a URI, an email or IP address, or a common name";
@@ -126,7 +171,10 @@ pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Pro
         return Ok(Caller::new(ANONYMOUS));
     };
     match value.to_str() {
-        Ok(name) if (1..=CALLER_BYTES_MAX).contains(&name.len()) => Ok(Caller::new(format!("{apart}{name}"))),
+        Ok(name) if (1..=CALLER_BYTES_MAX).contains(&name.len()) => {
+            let apart = if is_reserved_name(name) { UNVERIFIED } else { apart };
+            Ok(Caller::new(format!("{apart}{name}")))
+        }
         _ => {
             let otherwise = format!("must be 1 to {CALLER_BYTES_MAX} bytes of printable ASCII");
             Err(Problem::invalid(vec![FieldViolation::new(CALLER, otherwise)]))

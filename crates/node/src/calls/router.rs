@@ -180,7 +180,7 @@ async fn forward<M: Mutation>(
     call: &Call,
 ) -> Result<M::Response, Failure> {
     // An import may outlast its certificate, whose dates the leader does not know.
-    access::certificate::check(shard, call)?;
+    access::check_identity(shard, call)?;
     if let Some(feature) = message.feature() {
         Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
     }

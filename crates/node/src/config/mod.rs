@@ -5,6 +5,7 @@
 //!
 //! [`Config::validate`] finds mistakes.
 
+mod tls;
 mod validation;
 mod zones;
 
@@ -18,6 +19,8 @@ use holdfast_keys::RootKeys;
 use holdfast_types::{AuditKind, ClusterId, Location, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+
+pub use self::tls::{ClientName, IssuerSection, TlsSection};
 
 /// A node's configuration. In TOML each field below is a section.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Default)]
@@ -341,49 +344,6 @@ impl Default for RaftSection {
             election_timeout_ms_max: 650,
         }
     }
-}
-
-/// `[tls]`. The node uses one certificate for all its ports and for its connections to other nodes.
-/// Within ten seconds after the files have changed, or at once on SIGHUP, new connections use the
-/// new ones. Files that cannot be used raise an alarm, and the earlier ones stay in use.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TlsSection {
-    /// Certificate chain, PEM.
-    pub cert: PathBuf,
-    /// Its private key, PEM.
-    pub key: PathBuf,
-    /// Certificate of the authority that signed the certificates of nodes and clients, PEM.
-    /// Required for more than one node.
-    pub ca: Option<PathBuf>,
-    /// A DNS name that every node's certificate has in addition to its own name, and that no
-    /// client's certificate has. It gives access to the peer port. Default:
-    /// `node.holdfast.internal`.
-    #[serde(default = "default_peer_name")]
-    pub peer_name: String,
-    /// Refuse clients without a certificate signed by `ca`. Default: false. A client with a
-    /// certificate is identified by the alphabetically first of its DNS names. If it has none, its
-    /// URIs, email addresses, IP addresses and finally `CN=` with its common name are tried in this
-    /// order.
-    #[serde(default)]
-    pub require_client_cert: bool,
-    /// Use TLS on the metrics port, too. With `ca`, the console and `/metrics` then need a client
-    /// certificate, and any role if there are roles. `/healthz` and `/readyz` need none. Default:
-    /// false.
-    #[serde(default)]
-    pub metrics: bool,
-    /// An alarm is raised if a client calls with a certificate that expires within this many days.
-    /// Lower it if your certificates are short-lived. 0 means no alarm. Default: 30.
-    #[serde(default = "default_client_warning_days")]
-    pub client_warning_days: u32,
-}
-
-fn default_client_warning_days() -> u32 {
-    30
-}
-
-fn default_peer_name() -> String {
-    "node.holdfast.internal".into()
 }
 
 /// `[access]`. While there are roles, only `pipeline` and `operator` may read all accounts. Each

@@ -125,12 +125,7 @@ impl Config {
             }
         }
         if let Some(tls) = &self.tls {
-            if tls.require_client_cert && tls.ca.is_none() {
-                problems.add(
-                    "tls.ca",
-                    "is needed to check clients' certificates (tls.require_client_cert)",
-                );
-            }
+            tls.validate(problems);
             if tls.ca.is_none() && (self.cluster.initial_members.len() > 1 || !self.cluster.join.is_empty()) {
                 problems.add("tls.ca", "is needed to check the other nodes' certificates");
             }
@@ -442,13 +437,8 @@ mod tests {
 
     fn certificates_without_an_authority() -> TlsSection {
         TlsSection {
-            cert: "c".into(),
-            key: "k".into(),
-            ca: None,
-            peer_name: default_peer_name(),
             require_client_cert: true,
-            metrics: false,
-            client_warning_days: 30,
+            ..TlsSection::new("c".into(), "k".into(), None)
         }
     }
 
@@ -600,15 +590,7 @@ mod tests {
         config.insecure = true;
         assert_eq!(config.validate(), Ok(()));
         config.insecure = false;
-        config.tls = Some(TlsSection {
-            cert: "c".into(),
-            key: "k".into(),
-            ca: Some("a".into()),
-            peer_name: default_peer_name(),
-            require_client_cert: false,
-            metrics: false,
-            client_warning_days: 30,
-        });
+        config.tls = Some(TlsSection::new("c".into(), "k".into(), Some("a".into())));
         assert_eq!(config.validate(), Ok(()));
     }
 

@@ -13,7 +13,9 @@ use crate::base::alarms::Condition;
 use crate::base::clock::SystemClock;
 use crate::base::lifecycle::Phase;
 use crate::config::Config;
-use crate::metric_definitions::{CERTIFICATE_EXPIRY_SECONDS, CERTIFICATE_FILES_REFUSED};
+use crate::metric_definitions::{
+    CERTIFICATE_EXPIRY_SECONDS, CERTIFICATE_FILES_REFUSED, CERTIFICATE_WARNING_SECONDS,
+};
 use crate::node::Node;
 use crate::shard::{Shard, rules};
 use crate::start_error::StartError;
@@ -79,11 +81,12 @@ fn log_objections(tls: &Tls) {
     }
 }
 
-/// Keeps connections up to date with the files and with revocations, until the node stops.
+/// Keeps connections up to date with the files, revocations and issuers, until the node stops.
 pub(crate) async fn keep_up_to_date(shard: Arc<Shard>) {
     let Some(tls) = &shard.node.tls else { return };
     tokio::select! {
         biased;
+        () = async { tls.follow_issuers().await; std::future::pending().await } => {}
         () = follow_revocations(&shard, tls) => {}
         () = follow_files(&shard, tls) => {}
     }
@@ -170,6 +173,10 @@ pub(crate) fn conditions(node: &Node) -> Vec<Condition> {
         );
         raise(v1::AlarmKind::ClientCertificateExpires, what);
     }
+    let issuers = tls.issuer_troubles();
+    if !issuers.is_empty() {
+        raise(v1::AlarmKind::IssuerKeysUnreadable, issuers.join("; "));
+    }
     if let Some(why) = tls.refused() {
         let what = format!("the certificate files have changed, but the earlier ones stay in use: {why}");
         raise(v1::AlarmKind::CertificateRefused, what);
@@ -184,6 +191,8 @@ pub(crate) fn record(node: &Node) {
     for expiry in tls.expiries() {
         let left_s = expiry.left_s(now) as f64;
         metrics::gauge!(CERTIFICATE_EXPIRY_SECONDS, "setting" => expiry.setting).set(left_s);
+        metrics::gauge!(CERTIFICATE_WARNING_SECONDS, "setting" => expiry.setting)
+            .set(expiry.warning_s as f64);
     }
     let refused = tls.refused().is_some();
     metrics::gauge!(CERTIFICATE_FILES_REFUSED).set(f64::from(u8::from(refused)));

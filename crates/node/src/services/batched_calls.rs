@@ -236,6 +236,7 @@ impl Batch {
                 caller: self.call.caller.clone(),
                 realm: None,
                 certificate: self.call.certificate.clone(),
+                token: self.call.token.clone(),
                 address: self.call.address,
                 trace,
                 deadline: Deadline::of_caller(given, handler.method.deadline_max),

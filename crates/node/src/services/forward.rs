@@ -54,6 +54,7 @@ impl ForwardService for Service {
             caller: Caller::new(message.caller),
             realm: None,
             certificate: Presented::to_another_node(&message.caller_certificate).map(Arc::new),
+            token: None,
             address: None,
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),

@@ -116,7 +116,7 @@ impl Service {
             Some(Batched { call, way }) => (call.trace.clone(), way, Ok(call)),
             None => {
                 let trace = TraceContext::of_call(&metadata, self.calls.sampling_ratio());
-                let call = Call::of(self.node.tls.as_ref(), &metadata, &extensions, method, &trace);
+                let call = Call::of(&self.calls, &metadata, &extensions, method, &trace);
                 (trace, Way::Direct, call)
             }
         };

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use holdfast_storage::schema;
-use holdfast_types::{ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, Role};
+use holdfast_types::{
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, Role, is_verified_name,
+};
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -90,12 +92,9 @@ impl Read for v1::ListAuditRecordsRequest {
     }
 }
 
-/// Whether the caller's name is from a certificate.
+/// Whether the caller's name is from a certificate or a token.
 pub(super) fn is_certified(node: &Node, caller: &Caller) -> bool {
-    let name = caller.as_str();
-    transport::knows_callers(node.tls.as_ref())
-        && name != messages::ANONYMOUS
-        && !name.starts_with(messages::UNVERIFIED)
+    transport::knows_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
 }
 
 impl Mutation for v1::UpdateAccessRequest {
@@ -132,6 +131,7 @@ impl Mutation for v1::UpdateAccessRequest {
                 (!rules.realm_roles.is_empty(), Feature::Realms),
                 (has_mover, Feature::Moves),
                 (gives_none, Feature::StoppedCallers),
+                (rules.patterns().next().is_some(), Feature::Tokens),
             ]);
             Ok(Decision::write(mutation, rules).needing(feature, call.deadline))
         });
@@ -173,7 +173,11 @@ fn changed(
             );
             Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
         }
-        AccessRefusal::TooMany { actual } => {
+        AccessRefusal::NoOperatorWithCertificate => {
+let why = "a caller with a token must leave an operator with a certificate, because an issuer can be lost";
+Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
+}
+AccessRefusal::TooMany { actual } => {
             let why = format!("there would be {actual} rules; at most {ACCESS_RULES_MAX} are allowed");
             Problem::new(Reason::LimitExceeded, why.clone())
                 .violation("rules", why)

@@ -102,13 +102,7 @@ pub(crate) async fn start(
     let trace = TraceContext::of_call(request.metadata(), calls.sampling_ratio());
     let calls = calls.clone();
     let begin = async {
-        let call = Call::of(
-            calls.node.tls.as_ref(),
-            request.metadata(),
-            request.extensions(),
-            method,
-            &trace,
-        )?;
+        let call = Call::of(&calls, request.metadata(), request.extensions(), method, &trace)?;
         let begun = audit::Begun::new(method, &call, Vec::new);
         if let Err(refusal) = access::admit_for_now(&calls.shard, method.callers, &call).await {
             begun.ended(&calls, Some(refusal.reason()), call.deadline).await;

@@ -100,7 +100,7 @@ pub(crate) async fn start(
                 Box::pin(ending::send(&streams, &followed, position, &call, &outbox)).await
             };
             let allowed = || {
-                access::certificate::check(&streams.shard, &call)?;
+                access::check_identity(&streams.shard, &call)?;
                 followed.realm(&streams.shard, &call).map(drop)
             };
             let feeding = access::until_refused(allowed, feeding);

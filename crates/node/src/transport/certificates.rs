@@ -11,6 +11,12 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
+/// No alarm comes before the last quarter of a certificate's life. cert-manager and SPIRE renew
+/// earlier.
+pub(super) const LAST_PART: u32 = 4;
+/// Nor does one for a node's certificate come more than 30 days before its end.
+const WARNING_S_MAX: i64 = 30 * 86_400;
+
 /// The certificates of a file, and a description of the file for messages.
 pub(super) struct Certificates {
     /// As in `tls.cert (/etc/holdfast/node.pem)`.
@@ -104,9 +110,11 @@ impl Certificates {
         let expiry = |certificate: &CertificateDer<'_>| {
             let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
             let end = certificate.validity().not_after;
+            let life_s = end.timestamp() - certificate.validity().not_before.timestamp();
             Some(Expiry {
                 setting,
                 at_s: end.timestamp(),
+                warning_s: (life_s / i64::from(LAST_PART)).clamp(0, WARNING_S_MAX),
                 what: format!("{}: the certificate of {}", self.what, certificate.subject()),
                 date: end.to_string(),
             })
@@ -115,6 +123,19 @@ impl Certificates {
             .iter()
             .filter_map(expiry)
             .min_by_key(|expiry| expiry.at_s)
+    }
+
+    /// Whether one of these certificates has the key of one of the `others`, or has signed it.
+    pub(super) fn vouches_for(&self, others: &Certificates) -> bool {
+        fn parsed(all: &Certificates) -> impl Iterator<Item = X509Certificate<'_>> {
+            all.chain
+                .iter()
+                .filter_map(|one| Some(X509Certificate::from_der(one).ok()?.1))
+        }
+        parsed(self).any(|one| {
+            let key = one.public_key();
+            parsed(others).any(|other| other.public_key() == key || other.verify_signature(Some(key)).is_ok())
+        })
     }
 
     /// The hosts for which the first certificate has no name.

@@ -10,6 +10,7 @@ use holdfast_wire::convert::time;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Presented;
+use super::certificates::LAST_PART;
 
 const DAY_MS: u64 = 86_400_000;
 /// A certificate is forgotten this long after its last call.
@@ -49,7 +50,8 @@ impl Expiring {
     /// Notes a call with a valid certificate.
     pub(super) fn note(&self, name: &str, certificate: &Presented, now: Millis) {
         let valid_until = certificate.valid_until;
-        let is_soon = valid_until < now.plus(self.warning_ms);
+        let life_ms = valid_until.0.saturating_sub(certificate.valid_from.0);
+        let is_soon = valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(LAST_PART)));
         // The node that has forwarded a call knows its dates, and notes it.
         let is_forwarded = valid_until == Millis(u64::MAX);
         if is_forwarded || !(is_soon || self.any.load(Ordering::Relaxed)) {
@@ -121,30 +123,38 @@ impl Logged {
 mod tests {
     use super::*;
 
+    /// The certificates are a year old by then.
+    const NOW: u64 = 365 * DAY_MS;
+
     fn until_day(day: u8) -> Presented {
         Presented {
             serial: SerialNumber::from_bytes(&[day]),
             valid_from: Millis(0),
-            valid_until: Millis(u64::from(day) * DAY_MS),
+            valid_until: Millis(NOW + u64::from(day) * DAY_MS),
         }
     }
 
     #[test]
     fn a_warning_lasts_until_the_certificate_is_renewed_revoked_or_unused() {
         let expiring = Expiring::new(30);
-        let warnings = |now| expiring.warnings(Millis(now), |_| false);
-        expiring.note("shop", &until_day(30), Millis(0));
+        let warnings = |now| expiring.warnings(Millis(NOW + now), |_| false);
+        expiring.note("shop", &until_day(30), Millis(NOW));
+        let short_lived = Presented {
+            valid_from: Millis(NOW),
+            ..until_day(1)
+        };
+        expiring.note("cart", &short_lived, Millis(NOW + DAY_MS * 2 / 3));
         assert_eq!(warnings(0), [""; 0]);
         for (name, day) in [("crm", 20), ("lake", 10), ("desk", 25)] {
-            expiring.note(name, &until_day(day), Millis(0));
+            expiring.note(name, &until_day(day), Millis(NOW));
         }
-        let first = "the certificate of \"lake\" with the serial number 0a expires on 1970-01-11T00:00:00Z";
+        let first = "the certificate of \"lake\" with the serial number 0a expires on 1971-01-11T00:00:00Z";
         assert_eq!((warnings(0).len(), warnings(0)[0].as_str()), (3, first));
 
-        expiring.note("crm", &until_day(200), Millis(1));
+        expiring.note("crm", &until_day(200), Millis(NOW + 1));
         assert_eq!(warnings(1).len(), 3, "another process may still use the old one");
         assert_eq!(warnings(RENEWED_MS).len(), 2);
-        let without_lake = expiring.warnings(Millis(RENEWED_MS), |serial| serial.as_str() == "0a");
+        let without_lake = expiring.warnings(Millis(NOW + RENEWED_MS), |serial| serial.as_str() == "0a");
         assert!(matches!(&without_lake[..], [desk] if desk.contains("desk")));
         assert_eq!(warnings(UNUSED_MS), [""; 0]);
     }

@@ -10,22 +10,34 @@ use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+use crate::config::ClientName;
+
 /// The name of the holder of this certificate: the alphabetically first of its DNS names. If it has
 /// none, its URIs, email addresses, IP addresses and common name are tried in this order. `None`:
-/// it has no usable name.
+/// it has no usable name. `first` may put URIs before DNS names.
 ///
 /// `peer_name` is used only if there is no other DNS name, because it is in the certificate of
 /// every node.
-pub(super) fn client_name(certificate: &CertificateDer<'_>, peer_name: &str) -> Option<String> {
+pub(super) fn client_name(
+    certificate: &CertificateDer<'_>,
+    peer_name: &str,
+    first: ClientName,
+) -> Option<String> {
     // The handshake has checked signature and validity.
     let names = EndEntityCert::try_from(certificate).ok()?;
     let dns = || names.valid_dns_names().map(str::to_ascii_lowercase);
-    dns()
-        .filter(|name| name != peer_name)
-        .min()
-        .or_else(|| dns().min())
-        .or_else(|| names.valid_uri_names().min().map(str::to_owned))
-        .or_else(|| rarely(certificate))
+    let host = || {
+        dns()
+            .filter(|name| name != peer_name)
+            .min()
+            .or_else(|| dns().min())
+    };
+    let uri = || names.valid_uri_names().min().map(str::to_owned);
+    let usual = match first {
+        ClientName::Dns => host().or_else(uri),
+        ClientName::Uri => uri().or_else(host),
+    };
+    usual.or_else(|| rarely(certificate))
 }
 
 /// The email address, IP address or common name in a certificate. Few clients are known by these.
@@ -105,10 +117,22 @@ mod tests {
             }
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
             assert_eq!(
-                client_name(certificate.der(), PEER).as_deref(),
+                client_name(certificate.der(), PEER, ClientName::Dns).as_deref(),
                 expected,
                 "{names:?} {common}"
             );
         }
+    }
+
+    #[test]
+    fn a_setting_puts_the_uri_first() {
+        let mut params = CertificateParams::new(["cart.shop.svc".to_owned()]).unwrap();
+        params
+            .subject_alt_names
+            .push(SanType::URI("spiffe://example/cart".try_into().unwrap()));
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let names = [ClientName::Dns, ClientName::Uri]
+            .map(|first| client_name(certificate.der(), PEER, first).unwrap());
+        assert_eq!(names, ["cart.shop.svc", "spiffe://example/cart"]);
     }
 }

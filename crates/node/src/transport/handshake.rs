@@ -80,7 +80,8 @@ fn certificate_problem(error: &io::Error) -> Option<String> {
         Error::NoCertificatesPresented => "it has shown none, but this port requires one".into(),
         Error::InvalidCertificate(problem) => match problem {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                "no authority in tls.ca has signed it".into()
+                "no authority in tls.ca has signed it, and none in tls.client_ca that may give its name"
+                    .into()
             }
             CertificateError::ExpiredContext { not_after, .. } => {
                 let date = time::timestamp(Millis(not_after.as_secs() * 1_000));

@@ -35,6 +35,9 @@ mod simulated;
 mod span_exporter;
 #[cfg(not(madsim))]
 mod tls;
+mod token;
+#[cfg(not(madsim))]
+mod tokens;
 #[cfg(not(madsim))]
 mod tonic_errors;
 #[cfg(not(madsim))]
@@ -63,9 +66,7 @@ pub(crate) use simulated::{
 pub(crate) use span_exporter::SpanExporter;
 #[cfg(not(madsim))]
 pub(crate) use tls::Tls;
-
-/// A certificate should be replaced at least this long before it expires.
-const EXPIRES_SOON_S: i64 = 30 * 86_400;
+pub(crate) use token::Token;
 
 /// The identity that a client shows when it connects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,6 +113,8 @@ pub(crate) struct Expiry {
     pub(crate) setting: &'static str,
     /// Seconds since 1970.
     pub(crate) at_s: i64,
+    /// How long before that it should have been replaced.
+    pub(crate) warning_s: i64,
     /// The certificate, for messages.
     pub(crate) what: String,
     /// The same time, for messages.
@@ -129,7 +132,7 @@ impl Expiry {
     pub(crate) fn warning(&self, now: Millis) -> Option<String> {
         let Expiry { what, date, .. } = self;
         match self.left_s(now) {
-            EXPIRES_SOON_S.. => None,
+            left_s if left_s >= self.warning_s => None,
             0.. => Some(format!("{what} expires on {date}")),
             _ => Some(format!("{what} expired on {date}")),
         }
@@ -240,6 +243,7 @@ mod tests {
         let expiry = Expiry {
             setting: "cert",
             at_s: 100 * DAY_S,
+            warning_s: 30 * DAY_S,
             what: "it".into(),
             date: "day 100".into(),
         };

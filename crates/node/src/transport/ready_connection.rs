@@ -19,6 +19,7 @@ use super::accept::{Calls, Connection};
 use super::buffers::Buffers;
 use super::handshake::Handshakes;
 use super::tls::Tls;
+use super::tokens::WrongSignatures;
 
 /// The most that one read returns. HTTP/1.1 doubles its buffer whenever a read fills it, up to 400
 /// KiB for each connection.
@@ -144,6 +145,7 @@ pub(super) struct Client {
     pub(super) calls: Calls,
     /// The memory of its requests and answers.
     pub(super) buffers: Arc<Buffers>,
+    pub(super) wrong_signatures: Arc<WrongSignatures>,
 }
 
 impl Client {
@@ -185,6 +187,7 @@ impl Connected for ReadyConnection {
             address: address_of(connection),
             calls: connection.calls.clone(),
             buffers: connection.buffers.clone(),
+            wrong_signatures: Arc::default(),
         }
     }
 }

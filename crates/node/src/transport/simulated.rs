@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_consensus::PeerTls;
-use holdfast_types::{Millis, SerialNumber};
+use holdfast_types::{Clock, Millis, SerialNumber};
+use holdfast_wire::status::Problem;
+use tonic::metadata::MetadataMap;
 use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Extensions, Response};
 
-use super::{Expiry, Presented, Probe, Reread, Shown, TransportError};
+use super::{Expiry, Presented, Probe, Reread, Shown, Token, TransportError};
 use crate::base::lifecycle::{Lifecycle, Phase};
 use crate::base::spans::RequestSpans;
 use crate::config::{Config, LimitsSection};
@@ -104,6 +106,21 @@ impl Tls {
 
     pub(crate) fn shown(&self, _extensions: &Extensions) -> Shown {
         Shown::NotAsked
+    }
+
+    pub(crate) fn token(
+        &self,
+        _metadata: &MetadataMap,
+        _extensions: &Extensions,
+        _clock: &dyn Clock,
+    ) -> Result<Option<Arc<Token>>, Problem> {
+        Ok(None)
+    }
+
+    pub(crate) async fn follow_issuers(&self) {}
+
+    pub(crate) fn issuer_troubles(&self) -> Vec<String> {
+        Vec::new()
     }
 
     pub(crate) fn serial_number(&self) -> Option<SerialNumber> {

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_consensus::PeerTls;
-use holdfast_types::{Millis, SerialNumber};
+use holdfast_types::{Clock, Millis, SerialNumber};
+use holdfast_wire::status::Problem;
 use parking_lot::{Mutex, RwLock};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
@@ -21,14 +22,16 @@ use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tonic::Extensions;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use super::certificates::{Certificates, Needs, objections};
 use super::client_certificates::{Expiring, Logged};
 use super::client_name::client_name;
 use super::ready_connection::Client;
+use super::tokens::Tokens;
 use super::verifiers::{Incoming, Outgoing, Revoked, presented};
-use super::{Expiry, Presented, Reread, Shown, TransportError};
+use super::{Expiry, Presented, Reread, Shown, Token, TransportError};
 use crate::config::{Config, TlsSection};
 
 /// The certificates of this node. Clones share them.
@@ -46,6 +49,7 @@ struct Shared {
     revoked: Revoked,
     expiring: Expiring,
     logged: Logged,
+    tokens: Option<Tokens>,
 }
 
 /// Who connects to a port.
@@ -65,6 +69,7 @@ struct Files {
     certificate: String,
     key: String,
     authority: Option<String>,
+    client_authority: Option<String>,
 }
 
 impl Files {
@@ -81,6 +86,11 @@ impl Files {
                 .as_deref()
                 .map(|path| read("tls.ca", path))
                 .transpose()?,
+            client_authority: section
+                .client_ca
+                .as_deref()
+                .map(|path| read("tls.client_ca", path))
+                .transpose()?,
         })
     }
 }
@@ -90,6 +100,7 @@ struct Loaded {
     files: Files,
     own: Certificates,
     authority: Option<Certificates>,
+    client_authority: Option<Certificates>,
     /// For ports that clients use.
     public: Arc<ServerConfig>,
     /// For the peer port.
@@ -109,8 +120,22 @@ impl Loaded {
             (Some(path), Some(pem)) => Some(Certificates::read(file("tls.ca", path), pem)?),
             _ => None,
         };
+        let client_authority = match (&section.client_ca, &files.client_authority) {
+            (Some(path), Some(pem)) => Some(Certificates::read(file("tls.client_ca", path), pem)?),
+            _ => None,
+        };
+        if let (Some(nodes), Some(clients)) = (&authority, &client_authority)
+            && nodes.vouches_for(clients)
+        {
+            return Err(format!(
+                "{} could make certificates for nodes, because {} has or has signed it; use a separate authority",
+                clients.what, nodes.what
+            ));
+        }
         let for_port = |audience, protocols: &[&str]| {
-            let mut config = server_config(&own, &key, authority.as_ref(), audience, section)?;
+            let clients = client_authority.as_ref().filter(|_| audience != Audience::Peers);
+            let trusted: Vec<_> = authority.iter().chain(clients).collect();
+            let mut config = server_config(&own, &key, &trusted, audience, section)?;
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             Ok::<_, String>(Arc::new(config))
         };
@@ -121,6 +146,7 @@ impl Loaded {
             files,
             own,
             authority,
+            client_authority,
             public,
             peers,
             observers,
@@ -132,18 +158,18 @@ impl Loaded {
     }
 }
 
-fn roots(authority: &Certificates) -> Arc<RootCertStore> {
+fn roots(authorities: &[&Certificates]) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authority.chain.iter().cloned());
+    roots.add_parsable_certificates(authorities.iter().flat_map(|file| file.chain.iter().cloned()));
     Arc::new(roots)
 }
 
-/// How a port presents this node. If there is an authority, clients may show a certificate that it
-/// has signed.
+/// How a port presents this node. Clients may show a certificate from the `trusted` authorities.
+/// Those of the nodes come first.
 fn server_config(
     own: &Certificates,
     key: &PrivateKeyDer<'_>,
-    authority: Option<&Certificates>,
+    trusted: &[&Certificates],
     audience: Audience,
     section: &TlsSection,
 ) -> Result<ServerConfig, String> {
@@ -157,20 +183,26 @@ fn server_config(
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(failed)?;
-    let builder = match authority {
+    let builder = match trusted.first() {
         None => builder.with_no_client_auth(),
         Some(authority) => {
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots(authority), provider);
-            let verifier = if required {
+            let verifier = |authorities| {
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(roots(authorities), provider.clone());
+                let verifier = if required {
+                    verifier
+                } else {
+                    verifier.allow_unauthenticated()
+                };
                 verifier
-            } else {
-                verifier.allow_unauthenticated()
+                    .build()
+                    .map_err(|error| format!("{} cannot be used: {error}", authority.what))
             };
-            let verifier = verifier
-                .build()
-                .map_err(|error| format!("{} cannot be used: {error}", authority.what))?;
+            let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
             builder.with_client_cert_verifier(Arc::new(Incoming {
-                inner: verifier,
+                inner: verifier(trusted)?,
+                of_nodes: verifier(&trusted[..1])?,
+                node_names: own_name.into_iter().chain([section.peer_name.clone()]).collect(),
                 calls_check_dates: audience != Audience::Peers,
             }))
         }
@@ -189,8 +221,8 @@ impl Tls {
         let Some(section) = config.tls.clone() else {
             return Ok(None);
         };
-        let loaded = Files::read(&section)
-            .and_then(|files| Loaded::new(files, &section))
+        let (loaded, tokens) = Files::read(&section)
+            .and_then(|files| Ok((Loaded::new(files, &section)?, Tokens::new(&section.issuers)?)))
             .map_err(|message| TransportError::Certificate {
                 what: "the [tls] section cannot be used".into(),
                 message,
@@ -200,6 +232,7 @@ impl Tls {
             revoked: Revoked::default(),
             expiring: Expiring::new(section.client_warning_days),
             logged: Logged::default(),
+            tokens,
             section,
             in_use: RwLock::new(Arc::new(loaded)),
             seen: Mutex::default(),
@@ -340,6 +373,10 @@ impl Tls {
         let expiries = [
             in_use.own.expiry("cert"),
             authority.and_then(|authority| authority.expiry("ca")),
+            in_use
+                .client_authority
+                .as_ref()
+                .and_then(|authority| authority.expiry("client_ca")),
         ];
         expiries.into_iter().flatten().collect()
     }
@@ -356,8 +393,37 @@ impl Tls {
         }
         match Client::certificate(extensions) {
             None => Shown::Nothing,
-            Some(shown) => client_name(shown, self.peer_name()).map_or(Shown::Nameless, Shown::Name),
+            Some(shown) => client_name(shown, self.peer_name(), self.0.section.client_name)
+                .map_or(Shown::Nameless, Shown::Name),
         }
+    }
+
+    /// The token of a call. `None`: it has none, or this node has no issuers.
+    pub(crate) fn token(
+        &self,
+        metadata: &MetadataMap,
+        extensions: &Extensions,
+        clock: &dyn Clock,
+    ) -> Result<Option<Arc<Token>>, Problem> {
+        let Some(tokens) = &self.0.tokens else {
+            return Ok(None);
+        };
+        let wrong = extensions
+            .get::<Client>()
+            .map(|client| client.wrong_signatures.clone());
+        tokens.of_call(metadata, &wrong.unwrap_or_default(), clock.now())
+    }
+
+    /// Keeps the keys of all issuers up to date. Returns at once if there are none.
+    pub(crate) async fn follow_issuers(&self) {
+        if let Some(tokens) = &self.0.tokens {
+            tokens.follow_issuers().await;
+        }
+    }
+
+    /// A message for each issuer whose keys cannot be read.
+    pub(crate) fn issuer_troubles(&self) -> Vec<String> {
+        self.0.tokens.as_ref().map_or_else(Vec::new, Tokens::troubles)
     }
 
     /// The DNS name that every node's certificate has.
@@ -385,7 +451,8 @@ impl Tls {
             None => endpoint.tls_config(config),
             Some(authority) => {
                 let provider = Arc::new(ring::default_provider());
-                let inner = WebPkiServerVerifier::builder_with_provider(roots(authority), provider).build();
+                let inner =
+                    WebPkiServerVerifier::builder_with_provider(roots(&[authority]), provider).build();
                 let verifier = Outgoing {
                     inner: inner.map_err(|error| error.to_string())?,
                     revoked: self.0.revoked.clone(),

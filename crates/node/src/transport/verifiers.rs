@@ -51,6 +51,10 @@ impl Revoked {
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
+    /// Checks the certificates with one of `node_names`. The nodes' name often is an operator, so no
+    /// authority for clients may give it.
+    pub(super) of_nodes: Arc<dyn ClientCertVerifier>,
+    pub(super) node_names: Vec<String>,
     /// Whether each call checks the dates of its certificate (`access`). The handshake then accepts
     /// a certificate that is only out of date, so that the error of the call can say so.
     pub(super) calls_check_dates: bool,
@@ -71,7 +75,22 @@ impl ClientCertVerifier for Incoming {
                 .min(dates.valid_until.0 / 1_000);
         }
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s));
-        self.inner.verify_client_cert(certificate, intermediates, at)
+        let names =
+            webpki::EndEntityCert::try_from(certificate).map_err(|_| CertificateError::BadEncoding)?;
+        let is_of_nodes = |name: &str| {
+            self.node_names
+                .iter()
+                .any(|known| known.eq_ignore_ascii_case(name))
+        };
+        let verifier = match names
+            .valid_dns_names()
+            .chain(names.valid_uri_names())
+            .any(is_of_nodes)
+        {
+            true => &self.of_nodes,
+            false => &self.inner,
+        };
+        verifier.verify_client_cert(certificate, intermediates, at)
     }
 
     fn client_auth_mandatory(&self) -> bool {

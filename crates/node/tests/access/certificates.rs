@@ -23,7 +23,7 @@ fn serial_number(pem: &str) -> String {
 }
 
 impl World {
-    async fn revoke(&self, pem: &str, undo: bool) -> Result<v1::Access, Status> {
+    pub(super) async fn revoke(&self, pem: &str, undo: bool) -> Result<v1::Access, Status> {
         let request = v1::RevokeCertificateRequest {
             serial_number: serial_number(pem).to_uppercase(),
             undo,
@@ -44,7 +44,7 @@ impl World {
 }
 
 /// The error with which a stream ends.
-async fn end_of<T>(mut stream: Streaming<T>) -> Status {
+pub(super) async fn end_of<T>(mut stream: Streaming<T>) -> Status {
     let ended = async {
         loop {
             match stream.message().await {

@@ -125,7 +125,7 @@ impl Secured {
     pub(crate) async fn started_with(
         authority: &Authority,
         node: &(String, String),
-        change: fn(&mut Config),
+        change: impl Fn(&mut Config),
     ) -> Self {
         static COUNTER: AtomicU16 = AtomicU16::new(0);
         let number = COUNTER.fetch_add(1, Ordering::Relaxed);
@@ -137,13 +137,12 @@ impl Secured {
             files,
         };
         let tls = TlsSection {
-            cert: secured.write("node.pem", &node.0),
-            key: secured.write("node.key", &node.1),
-            ca: Some(secured.write("ca.pem", &authority.pem)),
-            peer_name: PEER.into(),
             require_client_cert: true,
-            metrics: false,
-            client_warning_days: 30,
+            ..TlsSection::new(
+                secured.write("node.pem", &node.0),
+                secured.write("node.key", &node.1),
+                Some(secured.write("ca.pem", &authority.pem)),
+            )
         };
         for config in secured.cluster.configs.values_mut() {
             config.tls = Some(tls.clone());

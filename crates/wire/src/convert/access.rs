@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    AccessChange, AccessRules, Actor, OTHER_CALLERS, RealmId, RealmRoles, Rejection, Role, SerialNumber,
+    AccessChange, AccessRules, Actor, CallerPattern, OTHER_CALLERS, PATTERN, RealmId, RealmRoles, Rejection,
+    Role, SerialNumber, is_verified_name,
 };
 
 use super::accounts::realm_name;
@@ -13,13 +14,7 @@ use super::time;
 use crate::v1;
 
 /// Maximum length of a caller's name in a rule, bytes.
-pub(super) const CALLER_BYTES_MAX: usize = 255;
-
-/// The name of a caller that shows no certificate and gives no name.
-pub const ANONYMOUS: &str = "anonymous";
-/// The prefix of the name that a caller without a certificate gives, if the node asks for
-/// certificates. So the name can never equal one from a certificate.
-pub const UNVERIFIED: &str = "unverified:";
+pub const CALLER_BYTES_MAX: usize = 255;
 
 /// Reads a GetCaller request.
 pub fn get_caller(message: v1::GetCallerRequest) -> Result<Freshness, Rejection> {
@@ -54,7 +49,7 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     let mut rules = BTreeMap::new();
     for (at, rule) in message.rules.into_iter().enumerate() {
         let field = format!("rules[{at}]");
-        caller(&mut check, &format!("{field}.caller"), &rule.caller);
+        caller_or_pattern(&mut check, &format!("{field}.caller"), &rule.caller);
         let roles = match rule.roles == [i32::from(v1::Role::None)] {
             true => BTreeSet::from([Role::None]),
             false => roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles),
@@ -94,7 +89,7 @@ fn realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRoles {
     let mut rules = RealmRoles::new();
     for (at, rule) in messages.into_iter().enumerate() {
         let field = format!("realm_rules[{at}]");
-        caller(check, &format!("{field}.caller"), &rule.caller);
+        caller_or_pattern(check, &format!("{field}.caller"), &rule.caller);
         let roles = roles(check, &format!("{field}.roles"), &rule.caller, &rule.roles);
         if let Some(realm) = check.realm_name(&format!("{field}.realm"), &rule.realm)
             && rules
@@ -136,7 +131,7 @@ pub fn revoke_certificate(message: v1::RevokeCertificateRequest) -> Result<Revok
 pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerRequest, Rejection> {
     let mut check = Check::new();
     let name = &message.caller;
-    if !(1..=CALLER_BYTES_MAX).contains(&name.len()) || name == OTHER_CALLERS {
+    if !(1..=CALLER_BYTES_MAX).contains(&name.len()) || name == OTHER_CALLERS || name.starts_with(PATTERN) {
         check.wrong(
             "caller",
             format!("must be the name of one caller, with 1 to {CALLER_BYTES_MAX} bytes"),
@@ -148,6 +143,15 @@ pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerReque
 
 /// Checks the name in a rule. No certificate has a name that this refuses, so the rule would have
 /// no effect.
+fn caller_or_pattern(check: &mut Check, field: &str, name: &str) {
+    let pattern = name.strip_prefix(PATTERN);
+    match pattern.map(CallerPattern::parse) {
+        Some(Err(why)) => check.wrong(field, why),
+        _ => caller(check, field, pattern.unwrap_or(name)),
+    }
+}
+
+/// The same where only one caller can be named.
 pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
     let is_host = name
         .bytes()
@@ -162,7 +166,9 @@ pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
             field,
             format!("must have at most {CALLER_BYTES_MAX} bytes, and no control characters"),
         );
-    } else if name == ANONYMOUS || name.starts_with(UNVERIFIED) {
+    } else if name.starts_with(PATTERN) {
+        check.wrong(field, "must name one caller, not a pattern");
+    } else if !is_verified_name(name) {
         let why = "is not from a certificate, so any client can use it; `*` is the rule for such callers";
         check.wrong(field, why);
     } else if is_host && name.bytes().any(|b| b.is_ascii_uppercase()) {
@@ -172,6 +178,7 @@ pub(super) fn caller(check: &mut Check, field: &str, name: &str) {
 }
 
 pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32]) -> BTreeSet<Role> {
+    let is_for_many = caller == OTHER_CALLERS || caller.starts_with(PATTERN);
     let mut read = BTreeSet::new();
     for (at, role) in roles.iter().enumerate() {
         let role = match v1::Role::try_from(*role) {
@@ -180,12 +187,12 @@ pub(super) fn roles(check: &mut Check, field: &str, caller: &str, roles: &[i32])
             Ok(v1::Role::Pipeline) => Role::Pipeline,
             Ok(v1::Role::Application) => Role::Application,
             Ok(v1::Role::Login) => Role::Login,
-            Ok(v1::Role::Operator) if caller == OTHER_CALLERS => {
-                let why = "cannot be OPERATOR for all callers; name each operator";
+            Ok(v1::Role::Operator) if is_for_many => {
+                let why = "cannot be OPERATOR for all callers or a pattern; name each operator";
                 check.wrong(format!("{field}[{at}]"), why);
                 continue;
             }
-            Ok(v1::Role::Mover) if caller == OTHER_CALLERS || caller.is_empty() => {
+            Ok(v1::Role::Mover) if is_for_many || caller.is_empty() => {
                 check.wrong(
                     format!("{field}[{at}]"),
                     "can be MOVER only in the rule of a named caller",

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use holdfast_client::v1;
+use holdfast_types::PATTERN;
 
 use super::show;
 use crate::terminal::args::{Global, Why, not_empty};
@@ -21,7 +22,8 @@ const OTHERS: &str = "*";
 /// `holdfast access whoami` shows your name.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// The name in a certificate, and its roles, such as shop.internal=application.
+    /// A caller's name or a pattern, and its roles, such as shop.internal=application or
+    /// match:*.shop.svc=reader.
     #[arg(value_name = "NAME=ROLE,…", required = true, value_parser = rule)]
     rules: Vec<v1::AccessRule>,
     /// Give the roles only in this realm. The caller's other rules stay.
@@ -81,6 +83,11 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         .await?;
     let current = found.access.unwrap_or_default();
     check_first(&current.rules, &set.rules)?;
+    for v1::AccessRule { caller, roles } in &set.rules {
+        if caller != OTHERS && caller.contains('*') && !caller.starts_with(PATTERN) && !roles.is_empty() {
+            note!("`{caller}` is the name of one caller; the pattern would be `{PATTERN}{caller}`");
+        }
+    }
     let (mut rules, mut realm_rules) = (set.rules.clone(), Vec::new());
     if let Some(realm) = &set.in_realm {
         realm_rules.extend(rules.drain(..).map(|rule| v1::RealmRule {

@@ -14,7 +14,7 @@ use crate::shard::{Shard, rules};
 use crate::transport::Presented;
 
 /// Refuses a call because of its certificate, by the rules that this node has applied.
-pub(crate) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
+pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let (Some(certificate), Some(tls)) = (&call.certificate, &shard.node.tls) else {
         return Ok(());
     };

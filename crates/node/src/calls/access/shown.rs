@@ -20,9 +20,8 @@ mod responses;
 use std::time::Duration;
 
 use holdfast_api::methods::Method;
-use holdfast_types::OTHER_CALLERS;
 use holdfast_types::Role::{self, Application, Login, Operator, Pipeline, Reader};
-use holdfast_wire::convert::access::{ANONYMOUS, UNVERIFIED};
+use holdfast_types::{OTHER_CALLERS, is_verified_name};
 use holdfast_wire::status::{Problem, Reason};
 use tokio::time::Instant;
 
@@ -148,7 +147,7 @@ impl Oversight {
 /// names.
 fn holder(call: &Call) -> &str {
     match call.caller.as_str() {
-        name if name == ANONYMOUS || name.starts_with(UNVERIFIED) => OTHER_CALLERS,
+        name if !is_verified_name(name) => OTHER_CALLERS,
         name => name,
     }
 }

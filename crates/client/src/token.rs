@@ -1,0 +1,89 @@
+//! Where a client gets its bearer token.
+
+use std::fmt;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::TOKEN_BYTES_MAX;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::metadata::{Ascii, MetadataValue};
+
+/// The reason after which a newer token may help.
+pub(crate) const TOKEN_EXPIRED: &str = "TOKEN_EXPIRED";
+/// How long a token is used before its source is asked again.
+const KEPT: Duration = Duration::from_secs(1);
+
+type Header = MetadataValue<Ascii>;
+
+/// The source of a bearer token. It is asked once a second while there are calls, and whenever a
+/// node finds the token expired.
+#[derive(Clone)]
+pub struct TokenSource {
+    supply: Arc<dyn Fn() -> Result<Header, String> + Send + Sync>,
+    last: Arc<Mutex<Option<(Instant, Header)>>>,
+}
+
+impl TokenSource {
+    /// A file that something else renews, as Kubernetes does for service accounts.
+    pub fn file(path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        Self::new(move || {
+            let text = read(&path).map_err(|error| error.to_string());
+            // A long name may be the token itself, given by mistake.
+            text.and_then(|text| header(&text))
+                .map_err(|why| format!("{:.80}: {why}", path.to_string_lossy()))
+        })
+    }
+
+    /// A function that returns the current token. It must not wait: renew the token in a task.
+    pub fn supplier(supply: impl Fn() -> Result<String, String> + Send + Sync + 'static) -> Self {
+        Self::new(move || header(&supply()?))
+    }
+
+    fn new(supply: impl Fn() -> Result<Header, String> + Send + Sync + 'static) -> Self {
+        TokenSource {
+            supply: Arc::new(supply),
+            last: Arc::default(),
+        }
+    }
+
+    /// The value of the header `authorization`.
+    pub(crate) fn header(&self) -> Result<Header, String> {
+        let mut last = self.last.lock();
+        match &*last {
+            Some((read, header)) if read.elapsed() < KEPT => Ok(header.clone()),
+            _ => Ok(last.insert((Instant::now(), (self.supply)()?)).1.clone()),
+        }
+    }
+
+    pub(crate) fn forget(&self) {
+        *self.last.lock() = None;
+    }
+}
+
+impl fmt::Debug for TokenSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TokenSource").finish_non_exhaustive()
+    }
+}
+
+/// Reads enough of a file to see that it is too large.
+fn read(path: &Path) -> std::io::Result<String> {
+    std::io::read_to_string(std::fs::File::open(path)?.take(2 * TOKEN_BYTES_MAX as u64))
+}
+
+fn header(text: &str) -> Result<Header, String> {
+    let token = text.trim_start_matches('\u{feff}').trim();
+    let is_token =
+        (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic());
+    let header = Header::try_from(format!("Bearer {token}"))
+        .ok()
+        .filter(|_| is_token);
+    let mut header =
+        header.ok_or_else(|| format!("it must be one word of 1 to {TOKEN_BYTES_MAX} ASCII characters"))?;
+    header.set_sensitive(true);
+    Ok(header)
+}

@@ -1,0 +1,413 @@
+//! Callers that are known by tokens, or by an authority for clients.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use axum::routing::get;
+use holdfast_bench::IssuerKey;
+use holdfast_client::{
+    CallOptions, Client, ClientConfig, ImportEvent, ImportOptions, Near, TlsOptions, TokenSource,
+};
+use holdfast_wire::internal::ReportRequest;
+use holdfast_wire::internal::forward_service_client::ForwardServiceClient;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tonic::Request;
+
+use super::certificates::end_of;
+use super::*;
+use crate::common::http::ask;
+
+const KEY: IssuerKey = IssuerKey(1);
+
+/// A server with OpenID Connect Discovery.
+struct Issuer {
+    url: String,
+    keys: Mutex<String>,
+    fetches: AtomicU64,
+}
+
+impl Issuer {
+    /// An issuer, and a cluster that trusts it and has no rules yet.
+    async fn with_cluster() -> (Arc<Self>, World) {
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", socket.local_addr().unwrap());
+        let about = json!({ "issuer": url, "jwks_uri": format!("{url}/keys") }).to_string();
+        let sections = json!([
+            { "name": "sso", "issuer": url, "audience": "holdfast" },
+            { "name": "people", "issuer": url, "audience": "console", "claim": "email" },
+        ]);
+        let issuer = Arc::new(Issuer {
+            url,
+            keys: Mutex::new(IssuerKey::set(&[KEY])),
+            fetches: AtomicU64::new(0),
+        });
+        let served = issuer.clone();
+        let keys = move || {
+            served.fetches.fetch_add(1, Relaxed);
+            std::future::ready(served.keys.lock().clone())
+        };
+        let routes = axum::Router::new()
+            .route("/.well-known/openid-configuration", get(about))
+            .route("/keys", get(keys));
+        tokio::spawn(axum::serve(socket, routes).into_future());
+        let world = World::configured(|config| {
+            let tls = config.tls.as_mut().unwrap();
+            (tls.require_client_cert, tls.require_identity) = (false, true);
+            tls.issuers = serde_json::from_value(sections.clone()).unwrap();
+        });
+        (issuer, world.await)
+    }
+
+    /// The claims of a good token, with these changes.
+    fn claims(&self, changes: Value) -> Value {
+        let mut claims = json!({ "iss": self.url, "aud": ["other", "holdfast"], "sub": "shop.example", "exp": now_s() + 3_600 });
+        claims
+            .as_object_mut()
+            .unwrap()
+            .extend(changes.as_object().unwrap().clone());
+        claims
+    }
+
+    fn token(&self, changes: Value) -> String {
+        KEY.sign(&self.claims(changes))
+    }
+}
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+fn bearing<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request
+        .metadata_mut()
+        .insert("authorization", format!("Bearer {token}").parse().unwrap());
+    request
+}
+
+impl World {
+    async fn give_roles_to_tokens(&self) {
+        let rules: [(&str, &[v1::Role]); 4] = [
+            ("ops", &[Operator]),
+            ("match:*", &[Reader]),
+            ("token:sso:boss", &[Operator]),
+            ("match:token:sso:shop*", &[Application, Pipeline]),
+        ];
+        self.set("ops", &rules).await.unwrap();
+    }
+
+    fn without_certificate(&self, node: u64) -> Channel {
+        self.authority
+            .channel(self.secured.cluster.configs[&node].listen_client(), None)
+    }
+
+    /// The result of a read with this token: `ok`, or the cause or else the reason of its error.
+    async fn read_with(&self, channel: &Channel, token: &str) -> String {
+        let request = v1::GetAccountRequest {
+            name: self.account.clone(),
+            ..Default::default()
+        };
+        let read = AccountServiceClient::new(channel.clone())
+            .get_account(bearing(token, request))
+            .await;
+        let Err(refusal) = read else { return "ok".into() };
+        assert!(!format!("{refusal:?}").contains(token));
+        let view = ErrorView::of(&refusal).unwrap();
+        view.metadata.get("cause").cloned().unwrap_or(view.reason)
+    }
+
+    async fn until_read_is(&self, expected: &str, channel: &Channel, token: &str) {
+        eventually(expected, || async {
+            self.read_with(channel, token).await == expected
+        })
+        .await;
+    }
+
+    fn client_with(&self, token: TokenSource) -> Client {
+        let nodes = || self.secured.cluster.configs.values();
+        let config = ClientConfig {
+            endpoints: nodes().map(|node| node.listen_client().to_string()).collect(),
+            admin_endpoints: nodes().map(|node| node.listen_admin().to_string()).collect(),
+            tls: Some(TlsOptions {
+                ca_pem: self.authority.pem.clone(),
+                identity_pem: None,
+                server_name: Some("localhost".into()),
+            }),
+            ..ClientConfig::default()
+        };
+        Client::connect_with_token(config, Near::default(), token).unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_has_only_the_roles_of_its_own_name() {
+    let (issuer, world) = Issuer::with_cluster().await;
+    let follower = world.secured.cluster.follower();
+    let (bare, good) = (world.without_certificate(follower), issuer.token(json!({})));
+    world.until_read_is("ROLE_MISSING", &bare, &good).await;
+    world.give_roles_to_tokens().await;
+    assert_eq!(world.read_with(&bare, &good).await, "ok");
+    let stranger = issuer.token(json!({ "sub": "ops.example" }));
+    assert_eq!(
+        world
+            .read_with(&world.client_port(follower, "ops"), &stranger)
+            .await,
+        "ROLE_MISSING"
+    );
+
+    let (mut accounts, request) = (AccountServiceClient::new(bare), create("bob@example.com"));
+    let refusal = accounts.create_account(request.clone()).await.unwrap_err();
+    assert_eq!(reason(&refusal), "IDENTITY_NEEDED");
+    let first = accounts
+        .create_account(bearing(&good, request.clone()))
+        .await
+        .unwrap();
+    let renewed = issuer.token(json!({ "jti": 2 }));
+    let retry = accounts.create_account(bearing(&renewed, request)).await.unwrap();
+    assert_eq!(first.into_inner().account, retry.into_inner().account);
+
+    let admin = world.secured.cluster.configs[&follower].listen_admin();
+    let headers = [
+        "content-type: application/json",
+        &format!("Authorization: bearer {good}"),
+    ];
+    let whoami = ask(
+        world.authority.http1(admin, None).await,
+        "POST /holdfast.v1.AccessService/GetCaller",
+        &headers,
+        b"{}",
+    );
+    assert_eq!(whoami.await.json()["name"], "token:sso:shop.example");
+
+    let access = world.revoke(&world.identities["crm"].0, false).await.unwrap();
+    world
+        .until_read_is("CERTIFICATE_REVOKED", &world.client_port(follower, "crm"), &good)
+        .await;
+    let clear = v1::UpdateAccessRequest {
+        remove_all: true,
+        etag: access.etag,
+        ..Default::default()
+    };
+    let clear = bearing(&issuer.token(json!({ "sub": "boss.example" })), clear);
+    let refusal = world
+        .access(follower, "stranger")
+        .update_access(clear)
+        .await
+        .unwrap_err();
+    assert_eq!(reason(&refusal), "OPERATOR_NEEDED");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_certificate() {
+    let (issuer, world) = Issuer::with_cluster().await;
+    world.give_roles_to_tokens().await;
+    let (channel, claims) = (world.client_port(1, "ops"), issuer.claims(json!({})));
+    let good = KEY.sign(&claims);
+    world.until_read_is("ok", &channel, &good).await;
+    let forged = IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
+    let table = [
+        ("format", "no-jwt".to_owned()),
+        (
+            "format",
+            KEY.sign_with(&json!({ "alg": "EdDSA", "crit": ["b64"] }), &claims),
+        ),
+        ("size", issuer.token(json!({ "groups": "x".repeat(10_000) }))),
+        ("algorithm", KEY.sign_with(&json!({ "alg": "none" }), &claims)),
+        (
+            "algorithm",
+            KEY.sign_with(&json!({ "alg": "HS256", "kid": "1" }), &claims),
+        ),
+        ("issuer", issuer.token(json!({ "iss": "https://other.example" }))),
+        ("audience", issuer.token(json!({ "aud": "other" }))),
+        ("claim", issuer.token(json!({ "sub": 7 }))),
+        ("claim", issuer.token(json!({ "sub": "x".repeat(250) }))),
+        (
+            "claim",
+            issuer.token(json!({ "aud": "console", "email": "ann@example.com" })),
+        ),
+        ("time", issuer.token(json!({ "exp": null }))),
+        ("time", issuer.token(json!({ "nbf": now_s() + 600 }))),
+        ("time", issuer.token(json!({ "nbf": "later" }))),
+        ("TOKEN_EXPIRED", issuer.token(json!({ "exp": now_s() - 1 }))),
+        ("signature", forged.clone()),
+    ];
+    for (cause, token) in &table {
+        assert_eq!(world.read_with(&channel, token).await, *cause);
+    }
+    eventually("each cause is in the audit log", || async {
+        let log = world.audit_log().await;
+        table.iter().all(|(cause, _)| {
+            log.iter().any(|record| {
+                record.error == *cause
+                    || record
+                        .context
+                        .as_ref()
+                        .is_some_and(|context| context.reason == *cause)
+            })
+        })
+    })
+    .await;
+
+    let flood = futures::future::join_all((0..500).map(|_| world.read_with(&channel, &forged))).await;
+    assert!(
+        flood
+            .iter()
+            .filter(|result| *result == "TOKEN_NOT_CHECKED")
+            .count()
+            > 250
+    );
+    assert_eq!(world.read_with(&channel, &good).await, "ok");
+    let new = issuer.token(json!({ "jti": 2 }));
+    assert_eq!(world.read_with(&world.without_certificate(1), &new).await, "ok");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
+    let began = Instant::now();
+    let (issuer, world) = Issuer::with_cluster().await;
+    world.give_roles_to_tokens().await;
+    let (channel, claims) = (world.without_certificate(1), issuer.claims(json!({})));
+    let [old, new] = [KEY, IssuerKey(2)].map(|key| key.sign(&claims));
+    world.until_read_is("ok", &channel, &old).await;
+    let watch = v1::WatchAccountsRequest {
+        parent: "realms/default".into(),
+        ..Default::default()
+    };
+    let stream = ChangeServiceClient::new(channel.clone())
+        .watch_accounts(bearing(&old, watch))
+        .await
+        .unwrap();
+
+    *issuer.keys.lock() = "<h1>Bad Gateway</h1>".into();
+    eventually("the alarm is raised", || async {
+        assert_ne!(world.read_with(&channel, &new).await, "ok");
+        world
+            .alarms(1)
+            .await
+            .iter()
+            .any(|alarm| alarm.kind() == v1::AlarmKind::IssuerKeysUnreadable)
+    })
+    .await;
+    assert_eq!(
+        world
+            .read_with(&channel, &issuer.token(json!({ "jti": 2 })))
+            .await,
+        "ok"
+    );
+
+    *issuer.keys.lock() = IssuerKey::set(&[IssuerKey(2)]);
+    world.until_read_is("ok", &channel, &new).await;
+    world.until_read_is("key", &channel, &old).await;
+    assert_eq!(reason(&end_of(stream.into_inner()).await), "TOKEN_EXPIRED");
+    // Three nodes have two sections each.
+    assert!(issuer.fetches.load(Relaxed) <= 6 * (1 + began.elapsed().as_secs() / 5));
+}
+
+impl World {
+    async fn alarms(&self, node: u64) -> Vec<v1::Alarm> {
+        let status = ClusterServiceClient::new(self.admin_port(node, "ops"))
+            .get_status(v1::GetStatusRequest {})
+            .await;
+        status.unwrap().into_inner().node.unwrap().alarms
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_goes_on_with_a_renewed_token_and_never_calls_without_one() {
+    let (issuer, world) = Issuer::with_cluster().await;
+    world.give_roles_to_tokens().await;
+    let options = CallOptions::default();
+    let file = world.secured.write("token", "");
+    let client = world.client_with(TokenSource::file(&file)).gathering();
+    let sign_up = async || client.create_account(create("bob@example.com"), &options).await;
+    assert!(
+        sign_up()
+            .await
+            .unwrap_err()
+            .message
+            .starts_with("cannot read the token")
+    );
+    world.secured.write("token", &issuer.token(json!({ "exp": 1 })));
+    assert_eq!(sign_up().await.unwrap_err().reason, "TOKEN_EXPIRED");
+    world
+        .secured
+        .write("token", &format!("\u{feff}{}\r\n", issuer.token(json!({}))));
+    sign_up().await.unwrap();
+    assert!(
+        Client::connect_with_token(ClientConfig::default(), Near::default(), TokenSource::file(file))
+            .is_err()
+    );
+
+    let client = world.client_with(TokenSource::supplier(move || {
+        Ok(issuer.token(json!({ "exp": now_s() + 4 })))
+    }));
+    let watch = v1::WatchAccountsRequest {
+        parent: "realms/default".into(),
+        ..Default::default()
+    };
+    let mut watch = client.watch_accounts(watch, &options).await.unwrap();
+    let items = futures::stream::unfold(1, async |index| {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let item = v1::ImportItem {
+            index,
+            account_id: format!("new-{index}"),
+            account: Some(v1::Account::default()),
+            ..Default::default()
+        };
+        (index <= 6).then_some((item, index + 1))
+    });
+    let import = ImportOptions::new(
+        "realms/default",
+        holdfast_client::new_request_id(),
+        v1::ImportMode::Create,
+    );
+    let (mut import, mut imported) = (client.import_accounts(import, items), Vec::new());
+    while let Some(event) = import.next().await {
+        if let ImportEvent::Result(result) = event.unwrap() {
+            imported.push(result.index);
+        }
+    }
+    assert_eq!(imported, [1, 2, 3, 4, 5, 6]);
+    let mut seen = 0;
+    while seen < 6 {
+        let changes = watch.next().await.unwrap().changes;
+        seen += changes
+            .iter()
+            .filter(|change| format!("{change:?}").contains("/new-"))
+            .count();
+    }
+    assert_eq!(seen, 6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_authority_for_clients_makes_no_nodes() {
+    let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, &company.pem).unwrap();
+    let mut world =
+        World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
+    world
+        .identities
+        .extend(["cart.example", PEER, "localhost"].map(|name| (name, company.sign(&[name]))));
+    world.get(1, "cart.example").await.unwrap();
+    let config = &world.secured.cluster.configs[&1];
+    for name in [PEER, "localhost"] {
+        assert!(world.get(1, name).await.is_err(), "{name}");
+    }
+    let peer = world
+        .authority
+        .channel(config.listen_peer(), Some(&world.identities[PEER]));
+    let refusal = ForwardServiceClient::new(peer)
+        .report(ReportRequest::default())
+        .await
+        .unwrap_err();
+    assert!(
+        ErrorView::of(&refusal).is_none(),
+        "the handshake must fail: {refusal}"
+    );
+
+    std::fs::write(&file, &world.authority.pem).unwrap();
+    let refusal = holdfast_node::check_certificates(config).unwrap_err().to_string();
+    assert!(refusal.contains("use a separate authority"), "{refusal}");
+}

@@ -1,0 +1,54 @@
+//! The kinds of callers' names, and the patterns that match them.
+
+/// The name of a caller that shows no certificate and gives no name.
+pub const ANONYMOUS: &str = "anonymous";
+/// The prefix of the name that a caller without a certificate gives, if the node asks for
+/// certificates. So the name can never equal one from a certificate.
+pub const UNVERIFIED: &str = "unverified:";
+/// The prefix of a name from a token. The issuer's name, a colon and the claim follow.
+pub const TOKEN_CALLER: &str = "token:";
+/// The prefix of a pattern in a rule. Without it, `*` is a letter, as in the name of a wildcard
+/// certificate.
+pub const PATTERN: &str = "match:";
+
+/// Whether no certificate and no header may give this name.
+pub fn is_reserved_name(name: &str) -> bool {
+    name.starts_with(TOKEN_CALLER) || name.starts_with(PATTERN)
+}
+
+/// Whether a name is from a certificate or a token, on a node that asks for these.
+pub fn is_verified_name(name: &str) -> bool {
+    name != ANONYMOUS && !name.starts_with(UNVERIFIED)
+}
+
+/// Names with the same beginning and end.
+#[derive(Debug, Clone, Copy)]
+pub struct CallerPattern<'a> {
+    begin: &'a str,
+    end: &'a str,
+}
+
+impl<'a> CallerPattern<'a> {
+    /// Reads what follows [`PATTERN`].
+    ///
+    /// # Errors
+    /// What the text must look like.
+    pub fn parse(text: &'a str) -> Result<Self, &'static str> {
+        let parts = text.split_once('*').filter(|(_, end)| !end.contains('*'));
+        let (begin, end) = parts.ok_or("must have exactly one `*`, as in `match:*.shop.svc`")?;
+        match begin.strip_prefix(TOKEN_CALLER) {
+            Some(rest) if !rest.contains(':') => Err("must name the issuer, as in `match:token:sso:*`"),
+            _ => Ok(CallerPattern { begin, end }),
+        }
+    }
+
+    /// Whether it covers a caller. A pattern for certificates covers no token, because a claim may
+    /// look like any name.
+    pub fn matches(self, name: &str) -> bool {
+        is_verified_name(name)
+            && name.starts_with(TOKEN_CALLER) == self.begin.starts_with(TOKEN_CALLER)
+            && name
+                .strip_prefix(self.begin)
+                .is_some_and(|rest| rest.ends_with(self.end))
+    }
+}
