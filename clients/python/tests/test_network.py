@@ -1,20 +1,16 @@
 """Balancers, firewalls, outages and renewed certificates."""
 
-import os
 import shutil
-import socket
 import ssl
-import subprocess
 import threading
-import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from grpc import StatusCode
 from proxy import Proxy, eventually, stand_in
+from tls_node import create_certificates, tls_node
 
 from holdfast_client import (
     Attempt,
@@ -27,7 +23,6 @@ from holdfast_client import (
     v1,
 )
 
-PROGRAM = os.environ.get("HOLDFAST_BIN", "holdfast")
 SAMPLED = f"00-{'a' * 32}-{'b' * 16}-01"
 
 
@@ -114,38 +109,12 @@ def test_a_watch_outlasts_an_outage(
             assert change.result(60).name == holdfast.name("ada")
 
 
-def create_certificates(directory: Path, *commands: str) -> None:
-    for words in ("ca", "node 127.0.0.1 --file node", *commands):
-        command = [PROGRAM, "cert", *f"create-{words}".split(), "--dir", str(directory)]
-        subprocess.run(command, check=True, capture_output=True)
-
-
 def test_a_port_that_needs_tls_names_the_setting(tmp_path: Path) -> None:
     create_certificates(tmp_path)
-    with ExitStack() as stack:
-
-        def reserve() -> str:
-            # The node can listen on this port, but the kernel gives it to nobody else.
-            held = stack.enter_context(socket.socket())
-            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            held.bind(("127.0.0.1", 0))
-            return f"127.0.0.1:{held.getsockname()[1]}"
-
-        address = reserve()
-        ports = f'client = "{address}", admin = "{reserve()}", peer = "{reserve()}"'
-        (tmp_path / "node.toml").write_text(f"""
-            node = {{ id = 1, data_dir = "data" }}
-            cluster = {{ id = "{uuid.uuid4()}", initial_members = [{{ id = 1, {ports} }}] }}
-            listen = {{ {ports}, metrics = "{reserve()}" }}
-            limits = {{ memory_budget_mib = 256, worker_threads = 2 }}
-            disk = {{ reserve_mib = 16, ballast_mib = 0 }}
-            tls = {{ ca = "ca.pem", cert = "node.pem", key = "node.key" }}
-        """)
-        command = [os.path.abspath(shutil.which(PROGRAM) or PROGRAM), "serve", "--config=node.toml"]
-        stack.callback(stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env={})).kill)
-        config = Config([address], timeout=60)
-        with Client(replace(config, tls_ca=str(tmp_path / "ca.pem"))) as client:
+    with tls_node(tmp_path) as config:
+        with Client(config) as client:
             client.call(v1.ListNodesRequest())
+        config = replace(config, tls_ca=None)
         with Client(config) as client, pytest.raises(HoldfastError) as refused:
             client.accounts.create(username="ada")
         assert "HOLDFAST_TLS_CA" in str(refused.value) and not refused.value.retryable

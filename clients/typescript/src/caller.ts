@@ -1,6 +1,7 @@
 // Makes the attempts of a call, until it has an answer or its deadline has passed.
 
 import type { Message } from "@bufbuild/protobuf";
+import { type Bearer, bearerOf } from "./bearer.js";
 import { backoffMs, Call, pause, rulesOf } from "./calls.js";
 import type { Connection } from "./channels.js";
 import { type Config, check } from "./config.js";
@@ -26,6 +27,7 @@ const PROBES_WAIT_MS = 1000;
 /** The nodes and connections of a client. */
 export class Caller {
   readonly #wire: Wire;
+  readonly #bearer: Bearer | undefined;
   readonly #gather: Gather;
   // Changes that wait for a leader must not hold up reads.
   readonly #reads = new Turns();
@@ -40,6 +42,7 @@ export class Caller {
 
   constructor(readonly config: Config) {
     this.#wire = new Wire(config);
+    this.#bearer = bearerOf(config);
     this.#gather = new Gather(this.#wire);
     this.#clientPorts = new Nodes(config.endpoints, (address) => this.#probe(address));
     // Operators' calls are rare, so they keep to the endpoints.
@@ -95,7 +98,10 @@ export class Caller {
       await pause(Math.min(PROBES_WAIT_MS, call.leftMs / 2), call.signal, probes);
     }
     const foreign: string[] = [];
+    let expired: string | undefined;
     while (!call.signal?.aborted && call.leftMs > (call.attempts > 0 ? ATTEMPT_MS_MIN : 0)) {
+      if (this.#bearer && !call.authorize(await this.#bearer.token(call))) break;
+      if (expired && call.bearer === expired) break;
       // A close must not hide that a change may have happened.
       if (this.#wire.channels.closed && call.mayHaveApplied && !call.isRead) break;
       // Streams leave the leader its time for writes.
@@ -106,11 +112,12 @@ export class Caller {
       const attempt = () => this.#attempt(call, send, address, limitMs);
       const result = await (nearby ? nearby.time(address, attempt) : attempt());
       if (!(result instanceof Failure)) return call.answered(result);
+      expired = result.needsNewToken ? call.bearer : undefined;
       if (result.isForeign) foreign.push(address);
       // While an endpoint may lead to the right cluster, its failures are those of the call.
       if (!result.isForeign || call.node || nodes.areAllIn(foreign)) {
         call.note(result);
-        if (!result.mayPass || (call.mayHaveApplied && !call.isRepeatable)) break;
+        if (!(result.mayPass || expired) || (call.mayHaveApplied && !call.isRepeatable)) break;
       }
       // If all nodes are merely slow, attempts of the same length would never succeed.
       if (result.code === "DEADLINE_EXCEEDED") patienceMs *= 2;
@@ -139,6 +146,7 @@ export class Caller {
       this.#wire.cluster ||= reply.cluster;
       this.#nodes(call).leaderIs(reply.leader);
     }
+    if (failure?.needsNewToken) this.#bearer?.expired?.(call.bearer);
     const { address } = connection;
     const { path, isAdmin } = rulesOf(call.method);
     const reason = failure?.details.reason ?? "";
@@ -168,9 +176,10 @@ export class Caller {
   #probe(node: string): void {
     if (!this.#mayChoose(false, node) || this.#probes.has(node)) return;
     const probe = this.#inBackground(node, async (call) => {
-      const result = await this.#attempt(call, this.#wire.send, node, ATTEMPT_MS);
+      const maySend = !this.#bearer || call.authorize(await this.#bearer.token(call));
+      const result = maySend && (await this.#attempt(call, this.#wire.send, node, ATTEMPT_MS));
       // Something else may listen there, so any failure counts.
-      if (result instanceof Failure) this.#clientPorts.failed(node);
+      if (!result || result instanceof Failure) this.#clientPorts.failed(node);
     });
     this.#probes.set(
       node,

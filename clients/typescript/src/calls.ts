@@ -114,6 +114,8 @@ export class Call {
   readonly deadline: number;
   failure = new Failure("DEADLINE_EXCEEDED", "no time was left to send the request");
   attempts = 0;
+  /** The bearer token of the latest attempt. */
+  bearer: string | undefined;
   mayHaveApplied = false;
   readonly #onToken: Options["onToken"];
   #bytes: Buffer | undefined;
@@ -173,6 +175,16 @@ export class Call {
 
   get leftMs(): number {
     return this.deadline - performance.now();
+  }
+
+  /** Takes the token for the next attempt. False: the call must not be sent. */
+  authorize(token: string | Failure): boolean {
+    if (token instanceof Failure) {
+      this.note(token);
+      return false;
+    }
+    this.bearer = token;
+    return !this.signal?.aborted;
   }
 
   answered<T>(response: T): T {

@@ -121,9 +121,10 @@ export class Client {
           yield message;
         }
       } catch (error) {
+        if (!(error instanceof HoldfastError)) throw error;
         const isPatient = position.start?.case && options.timeoutMs === undefined;
-        if (!(error instanceof HoldfastError && error.retryable && (opened || isPatient)))
-          throw error;
+        const hasOutlivedToken = opened && error.reason === "TOKEN_EXPIRED";
+        if (!(hasOutlivedToken || (error.retryable && (opened || isPatient)))) throw error;
         if (!opened) warn(`the watch of ${position.parent} keeps trying: ${error.message}`);
       }
       await pause(backoffMs(failures), options.signal);

@@ -10,7 +10,7 @@ export interface Config {
   adminEndpoints?: readonly string[];
   /** By default `default`. */
   realm?: string;
-  /** The caller's name if it has no certificate. Request IDs belong to a caller. */
+  /** The caller's name if it has no certificate or token. Request IDs belong to a caller. */
   caller?: string;
   /** The time for a call with all its attempts. By default 10 s, or more if the method needs it. */
   timeoutMs?: number;
@@ -20,6 +20,10 @@ export interface Config {
   tlsKey?: string;
   /** The name in the nodes' certificates, if it is not the host of the endpoint. */
   tlsServerName?: string;
+  /** The file with the caller's bearer token, a JWT. A renewed file needs no restart. */
+  tokenFile?: string;
+  /** Returns the bearer token for each attempt, so it should cache. */
+  tokenSupplier?: () => string | PromiseLike<string>;
   /** The caller's zone, as `node.zone` names it. Reads go to its nodes while they work. */
   zone?: string;
   /** The region for reads if no node of the zone works. By default that of the zone's nodes. */
@@ -61,6 +65,7 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     tlsCert: get("TLS_CERT"),
     tlsKey: get("TLS_KEY"),
     tlsServerName: get("TLS_SERVER_NAME"),
+    tokenFile: get("TOKEN_FILE"),
     zone: get("ZONE"),
     region: get("REGION"),
     endpointsOnly: only === "true",
@@ -87,6 +92,24 @@ export function validate(config: Config): void {
   check(tlsCa || !(tlsCert || config.tlsServerName), "TLS needs tlsCa (HOLDFAST_TLS_CA)");
   const hasPem = [tlsCa, tlsCert, tlsKey].some((file) => file?.includes("-----BEGIN"));
   check(!hasPem, "tlsCa, tlsCert and tlsKey are names of files, not their contents");
+  validateToken(config);
+}
+
+function validateToken({ tokenFile, tokenSupplier, tlsCa }: Config): void {
+  if (tokenFile === undefined && tokenSupplier === undefined) return;
+  if (tokenFile === undefined) {
+    check(typeof tokenSupplier === "function", "tokenSupplier must be a function");
+  } else {
+    check(!tokenSupplier, "set only one of tokenFile (HOLDFAST_TOKEN_FILE) and tokenSupplier");
+    const isName = tokenFile && withoutTokens(`${tokenFile}`) === tokenFile;
+    check(isName, "tokenFile (HOLDFAST_TOKEN_FILE) must be the name of a file");
+  }
+  check(tlsCa, "a token needs TLS: set tlsCa (HOLDFAST_TLS_CA)");
+}
+
+/** Hides each JWT, which begins with `{"` in Base64. */
+export function withoutTokens(text: string): string {
+  return text.replace(/eyJ[\w-]+\.[\w-]+\.[\w-]*/g, "<secret>");
 }
 
 export function isAddress(text: string): boolean {

@@ -67,6 +67,10 @@ export class Failure {
     return this.details.reason === "WRONG_CLUSTER";
   }
 
+  get needsNewToken(): boolean {
+    return this.details.reason === "TOKEN_EXPIRED";
+  }
+
   /** Whether this attempt changed nothing. An earlier one may have. */
   get hadNoEffect(): boolean {
     const { metadata, neverSent } = this.details;
@@ -167,7 +171,7 @@ export class AlreadyExistsError extends HoldfastError {}
 export class ConflictError extends HoldfastError {}
 /** The state of the account or the cluster forbids the call. */
 export class FailedPreconditionError extends HoldfastError {}
-/** The caller lacks a role, or its certificate is no longer valid. */
+/** The caller lacks a role, a valid certificate or a valid token. */
 export class PermissionDeniedError extends HoldfastError {}
 /** No node has carried out the call before its deadline. */
 export class UnavailableError extends HoldfastError {}

@@ -79,8 +79,7 @@ export class Gather {
     this.#queues.set(connection, queue);
     afterThisTurn(() => {
       this.#queues.delete(connection);
-      for (const all = [...queue]; all.length > 0; ) {
-        const batch = all.splice(0, BATCH_CALLS_MAX);
+      for (const batch of batchesOf(queue)) {
         if (batch.length > 1) this.#together(connection, batch);
         else batch[0]?.resolve(undefined);
       }
@@ -90,6 +89,7 @@ export class Gather {
 
   #together(connection: Connection, batch: Waiting[]): void {
     const whole = new Call(v1.BatchService.method.batch, {}, {}, this.wire.config, false);
+    whole.bearer = batch[0]?.call.bearer;
     (whole.request as v1.BatchRequest).calls = batch.map(({ call, deadline }) => ({
       $typeName: "holdfast.v1.BatchedCall",
       method: rulesOf(call.method).path.slice(1),
@@ -139,6 +139,19 @@ export class Gather {
       }
       end(reply.result.hadNoEffect ? undefined : reply);
     });
+  }
+}
+
+/** A batch has one token, and a supplier may give each call another one. */
+function* batchesOf(queue: Set<Waiting>): Generator<Waiting[]> {
+  const byToken = new Map<string | undefined, Waiting[]>();
+  for (const one of queue) {
+    const alike = byToken.get(one.call.bearer);
+    if (alike) alike.push(one);
+    else byToken.set(one.call.bearer, [one]);
+  }
+  for (const alike of byToken.values()) {
+    while (alike.length > 0) yield alike.splice(0, BATCH_CALLS_MAX);
   }
 }
 

@@ -130,6 +130,7 @@ export class Wire {
     const metadata = new Metadata();
     if (this.config.caller) metadata.set("holdfast-caller", this.config.caller);
     if (this.cluster) metadata.set(CLUSTER, this.cluster);
+    if (call.bearer) metadata.set("authorization", `Bearer ${call.bearer}`);
     if (call.trace) metadata.set("traceparent", call.trace);
     const [write, read] = [(bytes: Buffer) => bytes, (bytes: Buffer) => call.decode(bytes)];
     return [rulesOf(call.method).path, write, read, call.bytes, metadata] as const;

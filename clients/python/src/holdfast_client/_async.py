@@ -90,7 +90,8 @@ class AsyncClient:
                         yield message
             except HoldfastError as error:
                 is_patient = position.WhichOneof("start") and "timeout" not in options
-                if not (error.retryable and (opened or is_patient)):
+                has_outlived_token = opened and error.reason == "TOKEN_EXPIRED"
+                if not (has_outlived_token or (error.retryable and (opened or is_patient))):
                     raise
                 if not opened:
                     log.warning("the watch of %s keeps trying: %s", position.parent, error)

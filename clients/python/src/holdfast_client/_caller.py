@@ -10,6 +10,7 @@ import grpc
 from grpc import StatusCode as Code
 
 from . import v1
+from ._bearer import Bearer
 from ._calls import Call, Options, backoff
 from ._channels import Connection
 from ._config import Config
@@ -39,6 +40,7 @@ class Caller:
         self.config = config
         self.wire = Wire(config)
         self.channels = self.wire.channels
+        self._bearer = Bearer(config)
         self._gather = Gather(self.wire, config)
         # Changes that wait for a leader must not hold up reads.
         self._reads, self._changes = Turns(), Turns()
@@ -102,25 +104,30 @@ class Caller:
             if probes := list(self._probes.values()):
                 await asyncio.wait(probes, timeout=min(_PROBES_WAIT_S, call.left() / 2))
         foreign: set[str] = set()
+        expired = None
         while (left := call.left()) >= _ATTEMPT_S_MIN or (left > 0 and not call.attempts):
+            if not await self._authorize(call) or (expired and call.bearer == expired):
+                break
             # A close must not hide that a change may have happened.
             if self.channels.closed and call.may_have_applied and not call.is_read:
                 break
             # Streams leave the leader its time for writes.
             near = nearby.pick(nodes.leader if is_stream else None) if nearby else None
             address = call.node or near or nodes.pick(follower=is_stream)
-            limit = min(left, patience) if call.is_repeatable else left
+            limit = min(call.left(), patience) if call.is_repeatable else call.left()
             with nearby.timing(address) if nearby else contextlib.nullcontext():
                 result = await self._attempt(call, send, address, limit)
             if not isinstance(failure := result, Failure):
                 call.answered(result)
                 return result
+            expired = call.bearer if failure.needs_new_token else None
             if failure.is_foreign:
                 foreign.add(address)
             # While an endpoint may lead to the right cluster, its failures are those of the call.
             if not failure.is_foreign or call.node or nodes.are_all_in(foreign):
                 call.note(failure)
-                if not failure.may_pass or (call.may_have_applied and not call.is_repeatable):
+                is_safe = call.is_repeatable or not call.may_have_applied
+                if not (is_safe and (failure.may_pass or expired)):
                     break
             # If all nodes are merely slow, attempts of the same length would never succeed.
             patience *= 2 if failure.code == Code.DEADLINE_EXCEEDED else 1
@@ -131,6 +138,14 @@ class Caller:
                     break
                 await asyncio.sleep(wait)
         raise call.error()
+
+    async def _authorize(self, call: Call) -> bool:
+        """Gives the call the token for its next attempt. False: it must not be sent."""
+        if isinstance(token := await self._bearer.token(call.left()), Failure):
+            call.note(token)
+            return False
+        call.bearer = token
+        return True
 
     async def _attempt(self, call: Call, send: "_Send", address: str, limit: float) -> Any:
         """The result of one attempt, or its Failure."""
@@ -150,6 +165,8 @@ class Caller:
         if not (failure and failure.is_foreign):
             self.wire.cluster = self.wire.cluster or reply.metadata.get(CLUSTER, "")
             nodes.leader_is(reply.metadata.get(LEADER))
+        if failure and failure.needs_new_token:
+            self._bearer.expired(call.bearer)
         if failure and failure.is_about_node:
             self.channels.failed(connection, failure)
             nodes.failed(address)
@@ -173,7 +190,9 @@ class Caller:
         async def probe() -> None:
             call = self._in_background({"node": address})
             # Something else may listen there, so any failure counts.
-            if isinstance(await self._attempt(call, self.wire.send, address, _ATTEMPT_S), Failure):
+            if not await self._authorize(call) or isinstance(
+                await self._attempt(call, self.wire.send, address, _ATTEMPT_S), Failure
+            ):
                 self._client_ports.failed(address)
 
         if self._may_choose(False, address) and not (

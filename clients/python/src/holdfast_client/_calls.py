@@ -26,6 +26,7 @@ from . import v1
 from ._config import Config, is_address
 from ._errors import Failure, HoldfastError, OutcomeUnknownError, invalid, refusal
 from ._observe import current_trace, given_trace, tell
+from ._secrets import Secret
 
 R_co = TypeVar("R_co", covariant=True)
 
@@ -164,6 +165,8 @@ class Call:
             except LookupError:
                 self.trace = current_trace(config.traceparent)
         self.attempts = 0
+        self.bearer: Secret | None = None
+        """The bearer token of the latest attempt."""
         self.is_background = False
         self.failure = Failure(Code.DEADLINE_EXCEEDED, "no time was left to send the request")
         self.is_read = self.method.rules.effect == v1.MethodRules.EFFECT_READ

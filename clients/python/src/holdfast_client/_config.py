@@ -2,13 +2,15 @@
 
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Self
 
 from ._observe import Attempt
 
 _SECONDS = {"ms": 0.001, "": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
+# A JWT begins with `{"` in Base64.
+TOKEN_IN_TEXT = re.compile(r"eyJ[\w-]+\.[\w-]+\.[\w-]*")
 
 
 @dataclass(frozen=True)
@@ -21,7 +23,7 @@ class Config:
     """The admin ports. Only calls about realms, roles and the cluster need them."""
     realm: str = "default"
     caller: str = ""
-    """The caller's name if it has no certificate. Request IDs belong to a caller."""
+    """The caller's name if it has no certificate or token. Request IDs belong to a caller."""
     timeout: float | None = None
     """Seconds for a call with all its attempts. None: 10, or more if the method needs it."""
     tls_ca: str | None = None
@@ -43,6 +45,11 @@ class Config:
     """Is told of each attempt that has ended. It runs on the client's loop, and must not block."""
     cluster: str = ""
     """The ID of the only cluster that may get calls. By default the first that answers."""
+    token_file: str | None = None
+    """The file with the caller's bearer token, a JWT. A renewed file needs no restart."""
+    token_supplier: Callable[[], str | Awaitable[str]] | None = field(default=None, repr=False)
+    """Returns the bearer token for each attempt, so it should cache. A coroutine function runs on
+    the client's loop. Any other function runs in a thread of its own, and may block."""
 
     def __post_init__(self) -> None:
         if not self.endpoints or isinstance(self.endpoints, str):
@@ -65,6 +72,20 @@ class Config:
             raise ValueError("TLS needs tls_ca (HOLDFAST_TLS_CA)")
         if any("-----BEGIN" in (file or "") for file in (self.tls_ca, self.tls_cert, self.tls_key)):
             raise ValueError("tls_ca, tls_cert and tls_key are names of files, not their contents")
+        self._check_token()
+
+    def _check_token(self) -> None:
+        if self.token_file is None and self.token_supplier is None:
+            return
+        if self.token_file is None:
+            if not callable(self.token_supplier):
+                raise ValueError("token_supplier must be a function")
+        elif self.token_supplier is not None:
+            raise ValueError("set only one of token_file (HOLDFAST_TOKEN_FILE) and token_supplier")
+        elif not self.token_file or TOKEN_IN_TEXT.search(str(self.token_file)):
+            raise ValueError("token_file (HOLDFAST_TOKEN_FILE) must be the name of a file")
+        if not self.tls_ca:
+            raise ValueError("a token needs TLS: set tls_ca (HOLDFAST_TLS_CA)")
 
     @classmethod
     def from_env(cls, env: Mapping[str, str] = os.environ) -> Self:
@@ -97,6 +118,7 @@ class Config:
             region=get("REGION") or "",
             endpoints_only=only == "true",
             cluster=get("CLUSTER") or "",
+            token_file=get("TOKEN_FILE"),
         )
 
 

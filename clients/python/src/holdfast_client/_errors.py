@@ -59,6 +59,10 @@ class Failure:
         return self.reason == "WRONG_CLUSTER"
 
     @property
+    def needs_new_token(self) -> bool:
+        return self.reason == "TOKEN_EXPIRED"
+
+    @property
     def had_no_effect(self) -> bool:
         """Whether this attempt changed nothing. An earlier one may have."""
         said = (self.metadata.get("outcome"), self.metadata.get("this_call"))
@@ -150,7 +154,7 @@ class FailedPreconditionError(HoldfastError):
 
 
 class PermissionDeniedError(HoldfastError):
-    """The caller lacks a role, or its certificate is no longer valid."""
+    """The caller lacks a role, a valid certificate or a valid token."""
 
 
 class UnavailableError(HoldfastError):

@@ -21,6 +21,7 @@ from ._calls import Call
 from ._channels import Connection
 from ._config import Config
 from ._errors import Failure
+from ._secrets import Secret
 from ._wire import LEADER, Reply, Wire, from_thread, resolve
 
 _BATCH_CALLS_MAX = 100
@@ -65,7 +66,15 @@ class Gather:
             self._wire.channels.ended(connection, own.reply)
 
     def _flush(self, connection: Connection) -> None:
-        waiting = [one for one in self._waiting.pop(connection) if not one.reply.done()]
+        # A batch has one token, and a supplier may give each call another one.
+        by_token: dict[Secret | None, list[_Waiting]] = {}
+        for one in self._waiting.pop(connection):
+            if not one.reply.done():
+                by_token.setdefault(one.call.bearer, []).append(one)
+        for waiting in by_token.values():
+            self._in_batches(connection, waiting)
+
+    def _in_batches(self, connection: Connection, waiting: list[_Waiting]) -> None:
         for start in range(0, len(waiting), _BATCH_CALLS_MAX):
             calls = waiting[start : start + _BATCH_CALLS_MAX]
             if len(calls) > 1 and not self._wire.channels.closed:
@@ -85,6 +94,7 @@ class _Batch:
         self._unanswered, self._awaited = dict(enumerate(calls)), len(calls)
         self._loop, now = asyncio.get_running_loop(), time.monotonic()
         whole = Call(v1.BatchRequest(), {}, config, traced=False)
+        whole.bearer = calls[0].call.bearer
         for call, deadline, reply in calls:
             whole.request.calls.add(
                 method=call.method.path[1:],

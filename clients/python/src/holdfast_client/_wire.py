@@ -77,6 +77,8 @@ class Wire:
         self.channels.check_open()
         method, channel = call.method, connection.channel
         said = {"holdfast-caller": self._caller, CLUSTER: self.cluster, "traceparent": call.trace}
+        if call.bearer:
+            said["authorization"] = f"Bearer {call.bearer.text()}"
         metadata = tuple((key, value) for key, value in said.items() if value)
         codec = type(call.request).SerializeToString, method.response.FromString
         with _forks.lock:
