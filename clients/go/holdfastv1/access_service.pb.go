@@ -119,7 +119,7 @@ const (
 	AuditKind_AUDIT_KIND_EXPORT AuditKind = 2
 	// The credentials of an account were read with their secrets.
 	AuditKind_AUDIT_KIND_CREDENTIAL_READ AuditKind = 3
-	// A call was refused because its caller lacked a role or a valid certificate.
+	// A call was refused because its caller lacked a role, a valid certificate or a valid token.
 	AuditKind_AUDIT_KIND_REFUSAL AuditKind = 4
 	// Accounts were listed, searched or read in batches, or a caller with a role in the setting
 	// `audit.reads_by` was shown an account.
@@ -373,9 +373,10 @@ func (x *RevokedCertificate) GetRevokeTime() *timestamppb.Timestamp {
 type AccessRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The caller's name, as GetCaller returns it; at most 255 bytes. `*`: all callers without a rule
-	// of their own, also those without a certificate.
+	// of their own, also those without a certificate, but none with a token. `match:` begins a
+	// pattern with one `*`, as in `match:*.shop.svc`.
 	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	// Its roles. `*` cannot be an operator.
+	// Its roles. `*` and patterns cannot be operators.
 	Roles         []Role `protobuf:"varint,2,rep,packed,name=roles,proto3,enum=holdfast.v1.Role" json:"roles,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -541,7 +542,7 @@ type GetCallerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The caller's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Whether the name is from a certificate. Only such a name can have a rule.
+	// Whether the name is from a certificate or a token. Only such a name can have a rule.
 	Certified bool `protobuf:"varint,2,opt,name=certified,proto3" json:"certified,omitempty"`
 	// Whether there are rules, and this node enforces them. If not, every caller may do everything.
 	Enforced bool `protobuf:"varint,3,opt,name=enforced,proto3" json:"enforced,omitempty"`
@@ -1339,7 +1340,7 @@ type AuditRecord struct {
 	// The name of the `Reason` for which the call failed, without `REASON_`. Empty: it succeeded.
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
 	// Actor and reason, as given with the request. Once `account` is purged or merged, only the
-	// purge itself shows its reason.
+	// purge itself shows its reason. For a refused token, the reason is its `cause`.
 	Context *RequestContext `protobuf:"bytes,8,opt,name=context,proto3" json:"context,omitempty"`
 	// The request of an operator or an export as JSON, without its context. If it is very long, its
 	// end is missing, which `…` marks.

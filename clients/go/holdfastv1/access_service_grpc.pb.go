@@ -35,9 +35,9 @@ const (
 //
 // Decides who may do what, and shows who has done what. Served on the admin port.
 //
-// Callers are known by the names in their certificates. Until a cluster has its first rule, every
-// caller may do everything. From then on, a call whose caller lacks the role is refused with
-// ROLE_MISSING. Nodes without `tls.ca` do not ask for certificates, so they enforce no roles.
+// Callers are known by the names in their certificates or tokens. Until a cluster has its first
+// rule, every caller without a token may do everything. From then on, a call whose caller lacks the
+// role is refused with ROLE_MISSING. Nodes without `tls.ca` enforce no roles.
 //
 // Nodes of earlier releases do not have this service. In a cluster that such a release created, the
 // first rule fails with UPGRADE_UNFINISHED until the upgrade is final
@@ -147,9 +147,9 @@ func (c *accessServiceClient) ListAuditRecords(ctx context.Context, in *ListAudi
 //
 // Decides who may do what, and shows who has done what. Served on the admin port.
 //
-// Callers are known by the names in their certificates. Until a cluster has its first rule, every
-// caller may do everything. From then on, a call whose caller lacks the role is refused with
-// ROLE_MISSING. Nodes without `tls.ca` do not ask for certificates, so they enforce no roles.
+// Callers are known by the names in their certificates or tokens. Until a cluster has its first
+// rule, every caller without a token may do everything. From then on, a call whose caller lacks the
+// role is refused with ROLE_MISSING. Nodes without `tls.ca` enforce no roles.
 //
 // Nodes of earlier releases do not have this service. In a cluster that such a release created, the
 // first rule fails with UPGRADE_UNFINISHED until the upgrade is final

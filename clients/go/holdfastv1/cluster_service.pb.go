@@ -159,7 +159,8 @@ const (
 	AlarmKind_ALARM_KIND_DISK_SLOW AlarmKind = 5
 	// RocksDB delays writes.
 	AlarmKind_ALARM_KIND_WRITE_STALL AlarmKind = 6
-	// A certificate that the node uses expires within 30 days, has expired, or is revoked.
+	// A certificate that the node uses has expired or is revoked. Or it has less than 30 days and
+	// less than a quarter of its life left.
 	AlarmKind_ALARM_KIND_CERTIFICATE_EXPIRES AlarmKind = 7
 	// The node's certificate files have changed but cannot be used. The earlier certificates stay in
 	// use.
@@ -211,6 +212,9 @@ const (
 	// A restore has replaced this cluster, so it takes no writes. Or its backup place says so in a
 	// file that cannot be trusted, and it goes on. The message says which.
 	AlarmKind_ALARM_KIND_CLUSTER_REPLACED AlarmKind = 25
+	// The node cannot read the keys of an issuer of tokens. The keys that it knows stay in use until
+	// it restarts.
+	AlarmKind_ALARM_KIND_ISSUER_KEYS_UNREADABLE AlarmKind = 26
 )
 
 // Enum value maps for AlarmKind.
@@ -242,6 +246,7 @@ var (
 		23: "ALARM_KIND_DUTY_STUCK",
 		24: "ALARM_KIND_CLOCK_LEAPT",
 		25: "ALARM_KIND_CLUSTER_REPLACED",
+		26: "ALARM_KIND_ISSUER_KEYS_UNREADABLE",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -270,6 +275,7 @@ var (
 		"ALARM_KIND_DUTY_STUCK":                 23,
 		"ALARM_KIND_CLOCK_LEAPT":                24,
 		"ALARM_KIND_CLUSTER_REPLACED":           25,
+		"ALARM_KIND_ISSUER_KEYS_UNREADABLE":     26,
 	}
 )
 
@@ -5216,7 +5222,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xaf\x06\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xd6\x06\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -5244,7 +5250,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x1bALARM_KIND_RETENTION_BEHIND\x10\x16\x12\x19\n" +
 	"\x15ALARM_KIND_DUTY_STUCK\x10\x17\x12\x1a\n" +
 	"\x16ALARM_KIND_CLOCK_LEAPT\x10\x18\x12\x1f\n" +
-	"\x1bALARM_KIND_CLUSTER_REPLACED\x10\x19*\xb1\x01\n" +
+	"\x1bALARM_KIND_CLUSTER_REPLACED\x10\x19\x12%\n" +
+	"!ALARM_KIND_ISSUER_KEYS_UNREADABLE\x10\x1a*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +

@@ -246,6 +246,17 @@ const (
 	// FAILED_PRECONDITION: a restore has replaced this cluster, so it takes no writes. metadata
 	// `cluster`, the id of the new one.
 	Reason_REASON_CLUSTER_REPLACED Reason = 70
+	// UNAUTHENTICATED: the bearer token is refused. metadata `cause`: `format`, `size`, `algorithm`,
+	// `issuer`, `audience`, `claim`, `time`, `key` or `signature`.
+	Reason_REASON_TOKEN_INVALID Reason = 72
+	// UNAUTHENTICATED: the bearer token has expired, or its key was withdrawn during the call.
+	Reason_REASON_TOKEN_EXPIRED Reason = 73
+	// UNAVAILABLE: the node must first fetch the key of the bearer token. Or the connection has just
+	// sent many tokens with wrong signatures.
+	Reason_REASON_TOKEN_NOT_CHECKED Reason = 74
+	// UNAUTHENTICATED: the node has `tls.require_identity`, and the call has neither a certificate
+	// nor a token.
+	Reason_REASON_IDENTITY_NEEDED Reason = 75
 )
 
 // Enum value maps for Reason.
@@ -323,6 +334,10 @@ var (
 		68: "REASON_ACCOUNT_DIFFERS",
 		69: "REASON_CALLER_STOPPED",
 		70: "REASON_CLUSTER_REPLACED",
+		72: "REASON_TOKEN_INVALID",
+		73: "REASON_TOKEN_EXPIRED",
+		74: "REASON_TOKEN_NOT_CHECKED",
+		75: "REASON_IDENTITY_NEEDED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -397,6 +412,10 @@ var (
 		"REASON_ACCOUNT_DIFFERS":               68,
 		"REASON_CALLER_STOPPED":                69,
 		"REASON_CLUSTER_REPLACED":              70,
+		"REASON_TOKEN_INVALID":                 72,
+		"REASON_TOKEN_EXPIRED":                 73,
+		"REASON_TOKEN_NOT_CHECKED":             74,
+		"REASON_IDENTITY_NEEDED":               75,
 	}
 )
 
@@ -564,7 +583,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x95\x10\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\x83\x11\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -638,7 +657,11 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x15REASON_REALM_MIRRORED\x10C\x12\x1a\n" +
 	"\x16REASON_ACCOUNT_DIFFERS\x10D\x12\x19\n" +
 	"\x15REASON_CALLER_STOPPED\x10E\x12\x1b\n" +
-	"\x17REASON_CLUSTER_REPLACED\x10F*P\n" +
+	"\x17REASON_CLUSTER_REPLACED\x10F\x12\x18\n" +
+	"\x14REASON_TOKEN_INVALID\x10H\x12\x18\n" +
+	"\x14REASON_TOKEN_EXPIRED\x10I\x12\x1c\n" +
+	"\x18REASON_TOKEN_NOT_CHECKED\x10J\x12\x1a\n" +
+	"\x16REASON_IDENTITY_NEEDED\x10K*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

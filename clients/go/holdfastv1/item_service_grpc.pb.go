@@ -83,7 +83,7 @@ type ItemServiceClient interface {
 	// must be allowed to read and to write. Errors: ITEM_NOT_A_COUNTER, LIMIT_EXCEEDED,
 	// COUNTER_OUT_OF_BOUNDS, STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE.
 	IncrementItem(ctx context.Context, in *IncrementItemRequest, opts ...grpc.CallOption) (*IncrementItemResponse, error)
-	// Deletes all items that one account or the realm has in a collection, at once, however many.
+	// Deletes all items that one account or the realm has in a collection. It takes effect at once.
 	DeleteCollection(ctx context.Context, in *DeleteCollectionRequest, opts ...grpc.CallOption) (*DeleteCollectionResponse, error)
 	// Checks conditions, then changes the items and fields of up to 25 accounts: all or nothing.
 	// Errors: ITEM_VALUE_MISMATCH, and those of PutItem, IncrementItem, CreateAccount, UpdateAccount
@@ -270,7 +270,7 @@ type ItemServiceServer interface {
 	// must be allowed to read and to write. Errors: ITEM_NOT_A_COUNTER, LIMIT_EXCEEDED,
 	// COUNTER_OUT_OF_BOUNDS, STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE.
 	IncrementItem(context.Context, *IncrementItemRequest) (*IncrementItemResponse, error)
-	// Deletes all items that one account or the realm has in a collection, at once, however many.
+	// Deletes all items that one account or the realm has in a collection. It takes effect at once.
 	DeleteCollection(context.Context, *DeleteCollectionRequest) (*DeleteCollectionResponse, error)
 	// Checks conditions, then changes the items and fields of up to 25 accounts: all or nothing.
 	// Errors: ITEM_VALUE_MISMATCH, and those of PutItem, IncrementItem, CreateAccount, UpdateAccount
