@@ -13,6 +13,8 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
@@ -43,6 +45,11 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
 
   /** Marks the session of {@link #apart}. */
   private static final String APART = "holdfast.apart";
+
+  private static final long CONFLICT_NS_MAX = TimeUnit.SECONDS.toNanos(5);
+
+  /** The first attempt may spend all the time waiting for the other transaction's lock. */
+  private static final int RETRIES_MIN = 2;
 
   static boolean isNote(String attribute) {
     return attribute.regionMatches(true, 0, NOTE, 0, NOTE.length());
@@ -90,11 +97,24 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
                           session, provider.model, provider.holdfast, provider.followedUntil);
                   return work.apply(new Rows(own, same));
                 });
-    try {
-      return attempt.get();
-    } catch (ModelException raced) {
-      // Another request has stored the same rows at the same time.
-      return attempt.get();
+    return despiteConflicts(attempt);
+  }
+
+  /**
+   * Repeats a transaction while the follower or another request stores the same rows. An immediate
+   * retry is not enough, because a database may refuse a duplicate before queries show the row.
+   */
+  static <T> T despiteConflicts(Supplier<T> transaction) {
+    long endNs = System.nanoTime() + CONFLICT_NS_MAX;
+    for (int retries = 0; ; retries++) {
+      try {
+        return transaction.get();
+      } catch (ModelException raced) {
+        if (retries >= RETRIES_MIN && System.nanoTime() - endNs > 0) {
+          throw raced;
+        }
+        LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(10L << Math.min(retries, 5)));
+      }
     }
   }
 

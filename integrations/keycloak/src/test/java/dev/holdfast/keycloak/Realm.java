@@ -174,6 +174,7 @@ record Realm(Keycloak keycloak, String name, String store) {
   }
 
   String refresh(JsonNode tokens) throws Exception {
+    assertTrue(tokens.has("refresh_token"), "Keycloak answered the login with " + tokens);
     return outcome(
         tokens(
             "grant_type=refresh_token&refresh_token=" + tokens.required("refresh_token").asText()));
