@@ -26,17 +26,19 @@ final class Attempt extends Exchange {
   final CompletableFuture<Event> first = awaited;
 
   /** Sends the request. The limit applies until the first event. */
-  Attempt(Connection connection, Rules rules, Message request, String trace, long limitNs) {
-    super(connection, rules);
+  Attempt(Connection connection, Call of) {
+    super(connection, of.rules, of.token);
+    Rules rules = of.rules;
+    long limitNs = of.limitNs();
     isStream = rules.isStream();
     if (isStream) {
-      send(rules, request, trace, CallOptions.DEFAULT, 1);
+      send(rules, of.request, of.trace, CallOptions.DEFAULT, 1);
       limit(first, limitNs);
     } else {
       send(
           rules,
-          request,
-          trace,
+          of.request,
+          of.trace,
           CallOptions.DEFAULT.withDeadlineAfter(limitNs, TimeUnit.NANOSECONDS),
           1);
     }

@@ -31,7 +31,7 @@ final class Batch extends Exchange {
 
   /** Sends boarded calls. {@code onArrival} runs when answers or an error have arrived. */
   Batch(Connection connection, List<Call> calls, Runnable onArrival) {
-    super(connection, calls.get(0).rules);
+    super(connection, calls.get(0).rules, calls.get(calls.size() - 1).token);
     this.onArrival = onArrival;
     open = calls.toArray(Call[]::new);
     var request = BatchRequest.newBuilder();

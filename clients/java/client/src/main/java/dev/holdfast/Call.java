@@ -2,6 +2,7 @@ package dev.holdfast;
 
 import com.google.protobuf.ByteString;
 import com.google.protobuf.Message;
+import dev.holdfast.Tokens.Token;
 import dev.holdfast.v1.MethodRules.Effect;
 import io.grpc.Status.Code;
 import java.time.Duration;
@@ -47,6 +48,9 @@ final class Call {
   /** The latest attempt without a batch. For a stream, it has delivered the first message. */
   volatile Attempt opened;
 
+  /** The bearer token of the latest attempt. */
+  volatile Token token;
+
   private final Connection connection;
   private final RequestIds ids = new RequestIds();
   private final Duration timeout;
@@ -59,6 +63,7 @@ final class Call {
 
   private volatile long boardedNs;
   private volatile int attempts;
+  private volatile boolean awaitsToken;
   private boolean inFlight;
   private boolean mayHaveEffect;
   private boolean ended;
@@ -116,10 +121,7 @@ final class Call {
   /** Sends a boarded call without a batch. */
   CompletableFuture<Attempt.Event> send() {
     return connection.attempt(
-        rules,
-        request,
-        trace,
-        limitNs(),
+        this,
         attempt -> {
           opened = attempt;
           sentWith(attempt);
@@ -128,6 +130,7 @@ final class Call {
 
   void sentWith(Exchange exchange) {
     node = exchange.address();
+    token = exchange.token;
   }
 
   /** Ends a read whose result is no longer needed. A batch goes on for its other calls. */
@@ -197,9 +200,26 @@ final class Call {
   }
 
   private void submit() {
-    if ((alone || !connection.gatherer.offer(this)) && board()) {
-      send().thenAccept(this::land);
-    }
+    submitAfter(null);
+  }
+
+  /** Begins an attempt after this failure, if any. An expired token is not sent again. */
+  private void submitAfter(Failure failure) {
+    Token expired = failure != null && failure.isTokenExpired() ? token : null;
+    awaitsToken = true;
+    connection.tokens.get(
+        expired,
+        current -> {
+          awaitsToken = false;
+          token = current;
+          if (current.failure() != null) {
+            fail(current.failure());
+          } else if (current.equals(expired)) {
+            fail(failure);
+          } else if ((alone || !connection.gatherer.offer(this)) && board()) {
+            send().thenAccept(this::land);
+          }
+        });
   }
 
   private void failed(Failure failure) {
@@ -212,7 +232,7 @@ final class Call {
       if (failure.isWrongCluster()) {
         foreign.add(node);
         othersRemain = !connection.nodesFor(rules).areAllAmong(foreign);
-      } else {
+      } else if (!failure.isTokenExpired()) {
         lastFailure = failure;
       }
       // A node has less room for large responses in batches than for single ones.
@@ -227,9 +247,9 @@ final class Call {
       }
     }
     if (repeatable
-        && (othersRemain || failure.retryCanHelp())
+        && (othersRemain || failure.retryCanHelp() || failure.isTokenExpired())
         && waitNs + ATTEMPT_NS_MIN < leftNs()) {
-      connection.after(waitNs, this::submit);
+      connection.after(waitNs, () -> submitAfter(failure));
     } else if (othersRemain) {
       // The right cluster may only be away, so the error must not look permanent.
       expire();
@@ -243,13 +263,14 @@ final class Call {
     synchronized (this) {
       failure = lastFailure;
     }
+    String asked = node.isEmpty() ? connection.nodesFor(rules).toString() : node;
     fail(
         failure != null
             ? failure
             : Failure.local(
                 Code.DEADLINE_EXCEEDED,
                 "no response from "
-                    + (node.isEmpty() ? connection.nodesFor(rules) : node)
+                    + (awaitsToken ? "the source of tokens" : asked)
                     + " within "
                     + timeout.toMillis()
                     + " ms"));

@@ -1,6 +1,5 @@
 package dev.holdfast;
 
-import com.google.protobuf.Message;
 import dev.holdfast.Nodes.Preference;
 import dev.holdfast.v1.ListNodesRequest;
 import dev.holdfast.v1.ListNodesResponse;
@@ -31,6 +30,7 @@ final class Connection {
   final ClusterId cluster;
   final boolean endpointsOnly;
   final Hooks hooks;
+  final Tokens tokens;
   final Gatherer gatherer;
 
   private final Nodes clients;
@@ -57,6 +57,7 @@ final class Connection {
     if (!settings.caller.matches("[ -~]*")) {
       throw new IllegalArgumentException("the caller's name must be printable ASCII");
     }
+    tokens = new Tokens(settings);
     Certificates certificates = new Certificates(settings);
     clients = new Nodes(this, settings.endpoints, certificates, Preference.LEADER);
     streams = new Nodes(this, settings.endpoints, certificates, Preference.FOLLOWER);
@@ -152,10 +153,9 @@ final class Connection {
   }
 
   /** Sends a request once. The future has the first event, and never fails. */
-  CompletableFuture<Attempt.Event> attempt(
-      Rules rules, Message request, String trace, long limitNs, Consumer<Attempt> begun) {
+  CompletableFuture<Attempt.Event> attempt(Call call, Consumer<Attempt> begun) {
     try {
-      Attempt attempt = new Attempt(this, rules, request, trace, limitNs);
+      Attempt attempt = new Attempt(this, call);
       begun.accept(attempt);
       return attempt.first;
     } catch (IllegalStateException | IllegalArgumentException noChannel) {

@@ -1,6 +1,7 @@
 package dev.holdfast;
 
 import com.google.protobuf.Message;
+import dev.holdfast.Tokens.Token;
 import io.grpc.Attributes;
 import io.grpc.CallOptions;
 import io.grpc.ClientCall;
@@ -21,6 +22,7 @@ abstract class Exchange extends ClientCall.Listener<Message> {
 
   final Connection connection;
   final Nodes nodes;
+  final Token token;
   volatile ClientCall<Message, Message> call;
 
   private final Link link;
@@ -31,7 +33,8 @@ abstract class Exchange extends ClientCall.Listener<Message> {
   private volatile boolean sent;
 
   /** Chooses a node for a method with these rules. */
-  Exchange(Connection connection, Rules rules) {
+  Exchange(Connection connection, Rules rules, Token token) {
+    this.token = token;
     this.connection = connection;
     nodes = connection.nodesFor(rules);
     visit = connection.visit(rules);
@@ -40,7 +43,7 @@ abstract class Exchange extends ClientCall.Listener<Message> {
 
   /** Sends the request, and asks for this many responses. */
   final void send(Rules rules, Message request, String trace, CallOptions options, int responses) {
-    Metadata headers = connection.cluster.headers();
+    Metadata headers = token.addTo(connection.cluster.headers());
     if (!connection.caller.isEmpty()) {
       headers.put(CALLER, connection.caller);
     }

@@ -115,6 +115,10 @@ record Failure(
     return OF_ONE_NODE.contains(code) || isWrongCluster();
   }
 
+  boolean isTokenExpired() {
+    return reason.equals("TOKEN_EXPIRED");
+  }
+
   boolean isWrongCluster() {
     return reason.equals(WRONG_CLUSTER);
   }

@@ -131,7 +131,7 @@ public sealed class HoldfastException extends RuntimeException {
     }
   }
 
-  /** The caller lacks a role, or its certificate has expired or was revoked. */
+  /** The caller lacks a role, or its certificate or token is missing or not valid. */
   public static final class Denied extends HoldfastException {
     private static final long serialVersionUID = 1;
 

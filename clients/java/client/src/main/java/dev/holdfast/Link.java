@@ -1,5 +1,6 @@
 package dev.holdfast;
 
+import dev.holdfast.Tokens.Token;
 import dev.holdfast.v1.ListNodesRequest;
 import dev.holdfast.v1.ListNodesResponse;
 import dev.holdfast.v1.NodeServiceGrpc;
@@ -28,15 +29,15 @@ final class Link {
   final String address;
   final ManagedChannel channel;
 
-  private final ClusterId cluster;
+  private final Connection connection;
   private final long openedNs = System.nanoTime();
   private CompletableFuture<Boolean> answered;
   private volatile long probeEndedNs;
 
-  Link(String address, ManagedChannel channel, ClusterId cluster) {
+  Link(String address, ManagedChannel channel, Connection connection) {
     this.address = address;
     this.channel = channel;
-    this.cluster = cluster;
+    this.connection = connection;
   }
 
   /** Whether a failed attempt is a reason to replace the connection. */
@@ -59,12 +60,17 @@ final class Link {
     if (answered == null) {
       CompletableFuture<Boolean> result = new CompletableFuture<>();
       answered = result;
-      background.execute(() -> ask(result));
+      background.execute(() -> connection.tokens.get(null, token -> ask(token, result)));
     }
     return answered;
   }
 
-  private void ask(CompletableFuture<Boolean> result) {
+  private void ask(Token token, CompletableFuture<Boolean> result) {
+    if (token.failure() != null) {
+      probeEndedNs = System.nanoTime();
+      result.complete(false);
+      return;
+    }
     ClientCall<ListNodesRequest, ListNodesResponse> call =
         channel.newCall(
             NodeServiceGrpc.getListNodesMethod(),
@@ -78,7 +84,7 @@ final class Link {
             result.complete(!Failure.of(status, trailers, address, true).concernsOneNode());
           }
         },
-        cluster.headers());
+        token.addTo(connection.cluster.headers()));
     call.request(1);
     call.sendMessage(ListNodesRequest.getDefaultInstance());
     call.halfClose();

@@ -125,7 +125,7 @@ final class Nodes {
         missing -> {
           URI parts = URI.create("//" + missing);
           String host = parts.getHost().replace("[", "").replace("]", "");
-          return new Link(missing, certificates.open(host, parts.getPort()), connection.cluster);
+          return new Link(missing, certificates.open(host, parts.getPort()), connection);
         });
   }
 

@@ -136,7 +136,8 @@ public final class Responses<R extends Message> implements AutoCloseable {
               if (closed || event.message() != null || !resumes && failure == null) {
                 return CompletableFuture.completedFuture(deliver(event.message()));
               }
-              if (resumes && (failure == null || failure.retryCanHelp())) {
+              if (resumes
+                  && (failure == null || failure.retryCanHelp() || failure.isTokenExpired())) {
                 attempt = null;
                 return read();
               }

@@ -29,6 +29,8 @@ public final class Settings {
   Path tlsCert;
   Path tlsKey;
   String tlsServerName;
+  Path tokenFile;
+  Supplier<String> tokenSupplier;
   int callsMax = 10_000;
   boolean gather = true;
   boolean endpointsOnly;
@@ -54,6 +56,7 @@ public final class Settings {
             Map.entry("HOLDFAST_ZONE", settings::zone),
             Map.entry("HOLDFAST_REGION", settings::region),
             Map.entry("HOLDFAST_TIMEOUT", text -> settings.timeout(duration(text))),
+            Map.entry("HOLDFAST_TOKEN_FILE", text -> settings.tokenFile(Path.of(text))),
             Map.entry("HOLDFAST_TLS_CA", text -> settings.tlsCa(Path.of(text))),
             Map.entry("HOLDFAST_TLS_CERT", text -> settings.tlsCert(Path.of(text))),
             Map.entry("HOLDFAST_TLS_KEY", text -> settings.tlsKey(Path.of(text))),
@@ -150,6 +153,26 @@ public final class Settings {
     return this;
   }
 
+  /**
+   * The file with this client's bearer token, in the place of a supplier. It needs TLS. The client
+   * notices a renewed file within a second, or as soon as the old token has expired.
+   */
+  public Settings tokenFile(Path file) {
+    tokenFile = file;
+    tokenSupplier = null;
+    return this;
+  }
+
+  /**
+   * Returns this client's bearer token, in the place of a file. It needs TLS. It is asked for each
+   * attempt, so it should cache its token. It runs on several threads of the client, and may block.
+   */
+  public Settings tokenSupplier(Supplier<String> current) {
+    tokenSupplier = current;
+    tokenFile = null;
+    return this;
+  }
+
   /** The most calls in progress. Further ones fail at once, and have no effect. Default: 10,000. */
   public Settings callsMax(int calls) {
     if (calls < 1) {
@@ -198,7 +221,8 @@ public final class Settings {
   /**
    * Makes a client, which connects at its first call.
    *
-   * @throws IllegalArgumentException if there are no endpoints, or a TLS file cannot be used
+   * @throws IllegalArgumentException if there are no endpoints, a TLS file cannot be used, or there
+   *     is a token without TLS
    */
   public Holdfast connect() {
     if (endpoints.isEmpty()) {

@@ -45,7 +45,7 @@ public final class HoldfastSourceConnector extends SourceConnector {
           .watch(WatchAccountsRequest.getDefaultInstance())
           .close();
     } catch (HoldfastException | ConfigException error) {
-      String setting = settingOf(error);
+      String setting = settingOf(error, new Options(given));
       config.configValues().stream()
           .filter(one -> one.name().equals(setting))
           .forEach(one -> one.addErrorMessage(setting + ": " + error.getMessage()));
@@ -53,9 +53,11 @@ public final class HoldfastSourceConnector extends SourceConnector {
     return config;
   }
 
-  private static String settingOf(RuntimeException error) {
+  private static String settingOf(RuntimeException error, Options options) {
     if (error instanceof HoldfastException.Denied denied) {
-      return denied.reason().equals("WRONG_CLUSTER") ? Options.CLUSTER : "holdfast.tls.cert";
+      String file = options.getString(Options.TOKEN_FILE);
+      String identity = file == null || file.isBlank() ? "holdfast.tls.cert" : Options.TOKEN_FILE;
+      return denied.reason().equals("WRONG_CLUSTER") ? Options.CLUSTER : identity;
     }
     return error instanceof HoldfastException refusal && refusal.reason().startsWith("REALM_")
         ? Options.REALM

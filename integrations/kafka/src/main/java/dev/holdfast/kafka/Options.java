@@ -19,6 +19,7 @@ final class Options extends AbstractConfig {
   static final String CLUSTER = "holdfast.cluster";
   static final String REALM = "holdfast.realm";
   static final String CONSUMER = "holdfast.consumer";
+  static final String TOKEN_FILE = "holdfast.token.file";
   static final String PREFIX = "topic.prefix";
   static final String RECORD_BYTES_MAX = "record.bytes.max";
   static final String ACKNOWLEDGE_MS = "acknowledge.interval.ms";
@@ -88,6 +89,12 @@ final class Options extends AbstractConfig {
               "",
               Importance.LOW,
               "The name in the nodes' certificates, if it differs from the host of the endpoint.")
+          .define(
+              TOKEN_FILE,
+              Type.STRING,
+              "",
+              Importance.MEDIUM,
+              "The file with a bearer token, which needs TLS and the role pipeline.")
           .define(
               PREFIX,
               Type.STRING,

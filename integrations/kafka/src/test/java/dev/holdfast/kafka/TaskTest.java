@@ -74,6 +74,16 @@ class TaskTest {
         config.configValues().stream().flatMap(one -> one.errorMessages().stream()).toList());
   }
 
+  @Test
+  void aTokenWithoutTlsIsRefusedOnSaving(TestNode node) {
+    var config =
+        new HoldfastSourceConnector()
+            .validate(Map.of(Options.ENDPOINTS, node.endpoint(), Options.TOKEN_FILE, "token"));
+    assertLinesMatch(
+        List.of(".*a token needs TLS.*"),
+        config.configValues().stream().flatMap(one -> one.errorMessages().stream()).toList());
+  }
+
   private static <T> T fake(Class<T> type, BiFunction<String, Object[], Object> answer) {
     return type.cast(
         Proxy.newProxyInstance(

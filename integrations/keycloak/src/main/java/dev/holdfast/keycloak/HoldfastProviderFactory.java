@@ -48,6 +48,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
           text("tls_cert", "Certificate", "A PEM file. It needs the roles login and pipeline."),
           text("tls_key", "Key", "The PEM file with the key of the certificate."),
           text("tls_server_name", "Server name", "The name in the nodes' certificates, if needed."),
+          text("token_file", "Token file", "A file with a bearer token. It needs TLS."),
           text("timeout", "Timeout", "How long a call may take, such as 10s."),
           text(ATTRIBUTES, "Attributes", "Further attributes to keep in Holdfast, with commas."),
           text(

@@ -84,7 +84,7 @@ final class Keycloak {
                 "--spi-x509cert-lookup--provider=rfc9440",
                 "--http-host=127.0.0.1",
                 "--http-port=" + port));
-    cluster = new Cluster(processes, 3, Cluster.With.TLS, Cluster.With.ROOT_KEY);
+    cluster = Cluster.trusting("issuer = '" + address + "/realms/master'", processes, 3);
     holdfast = cluster.settings().connect();
     for (String name : List.of("keycloak", "login.internal", "reader.internal")) {
       cluster.command("cert", "create-client", name);

@@ -37,6 +37,11 @@ public final class Cluster {
   /** Starts the nodes, and waits until they have a leader. */
   public Cluster(Processes processes, int size, With... options)
       throws IOException, InterruptedException {
+    this(processes, size, "require_client_cert = true", options);
+  }
+
+  private Cluster(Processes processes, int size, String callers, With... options)
+      throws IOException, InterruptedException {
     tls = List.of(options).contains(With.TLS);
     this.processes = processes;
     nodes = new Process[size];
@@ -50,8 +55,8 @@ public final class Cluster {
     }
     String further =
         tls
-            ? "tls = { cert = 'localhost.pem', key = 'localhost.key', ca = 'ca.pem',"
-                + " require_client_cert = true }"
+            ? "tls = { cert = 'localhost.pem', key = 'localhost.key', ca = 'ca.pem', %s }"
+                .formatted(callers)
             : "";
     if (List.of(options).contains(With.ROOT_KEY)) {
       Path key =
@@ -92,6 +97,17 @@ public final class Cluster {
       start(one.id());
     }
     leader();
+  }
+
+  /**
+   * Nodes with all options that also accept tokens for the audience {@code holdfast}, as {@code
+   * token:sso:SUBJECT}. {@code issuer} has the issuer's other settings, as in an inline TOML table.
+   */
+  public static Cluster trusting(String issuer, Processes processes, int size)
+      throws IOException, InterruptedException {
+    String callers =
+        "require_identity = true, issuers = [{ name = 'sso', audience = 'holdfast', %s }]";
+    return new Cluster(processes, size, callers.formatted(issuer), With.values());
   }
 
   /** The client ports. */
