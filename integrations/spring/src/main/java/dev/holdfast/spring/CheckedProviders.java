@@ -47,6 +47,7 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
   private volatile boolean hasOwnPasswords;
+  private volatile boolean hasOwnProviderBean;
 
   CheckedProviders(
       Supplier<PasswordLogins> logins,
@@ -66,6 +67,11 @@ final class CheckedProviders implements BeanPostProcessor {
     return hasOwnPasswords;
   }
 
+  /** Whether a list of all provider beans has one of the application that checks passwords. */
+  boolean hasOwnProviderBean() {
+    return hasOwnProviderBean;
+  }
+
   /** Spring's plain provider stays unchecked only if its users are in memory. */
   private static boolean checksOwnPasswords(AuthenticationProvider one) {
     return !(one instanceof OwnUsersFirst || one instanceof ManagerBeanFirst)
@@ -78,7 +84,20 @@ final class CheckedProviders implements BeanPostProcessor {
     if (leadsToProviders(bean)) {
       replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     }
-    return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
+    if (!(bean instanceof AuthenticationProvider provider) || bean instanceof PasswordLogins) {
+      return bean;
+    }
+    AuthenticationProvider checked = checked(provider);
+    noteProviderBean(checked);
+    return checked;
+  }
+
+  private synchronized void noteProviderBean(AuthenticationProvider provider) {
+    if (!hasOwnProviderBean) {
+      // The starter's provider steps aside during the question, so its wrappers do not count.
+      hasOwnProviderBean = true;
+      hasOwnProviderBean = checksOwnPasswords(provider);
+    }
   }
 
   private static boolean leadsToProviders(Object part) {
@@ -110,8 +129,7 @@ final class CheckedProviders implements BeanPostProcessor {
       providers.replaceAll(
           one ->
               one instanceof PasswordLogins accounts
-                  ? new OwnUsersFirst(
-                      accounts, tablesOf(providers, field(manager, "parent")), () -> true)
+                  ? behind(tablesOf(providers, field(manager, "parent")), accounts)
                   : one);
       if (providers.stream().anyMatch(CheckedProviders::checksOwnPasswords)) {
         hasOwnPasswords = true;
@@ -130,6 +148,14 @@ final class CheckedProviders implements BeanPostProcessor {
           replaceIn(field.get(part), seen);
         },
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
+  }
+
+  /** A manager may have the starter's provider only because it was made of all provider beans. */
+  private OwnUsersFirst behind(List<CheckedDaoProvider> tables, PasswordLogins accounts) {
+    return new OwnUsersFirst(
+        accounts,
+        tables,
+        () -> accounts.admitsOtherAccounts() || tables.isEmpty() && !hasOwnPasswords);
   }
 
   private List<CheckedDaoProvider> tablesOf(List<AuthenticationProvider> own, Object parent) {

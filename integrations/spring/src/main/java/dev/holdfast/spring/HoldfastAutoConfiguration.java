@@ -15,8 +15,12 @@ import org.springframework.context.annotation.Lazy;
 public class HoldfastAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
-  Holdfast holdfast(HoldfastProperties properties, ObjectProvider<SettingsCustomizer> customizers) {
+  Holdfast holdfast(
+      HoldfastProperties properties,
+      ObjectProvider<TokenSupplier> tokens,
+      ObjectProvider<SettingsCustomizer> customizers) {
     Settings settings = properties.settings();
+    tokens.ifAvailable(bean -> settings.tokenSupplier(bean::token));
     customizers.orderedStream().forEach(one -> one.customize(settings));
     return settings.connect();
   }

@@ -28,6 +28,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param tlsCert The PEM file of this application's certificate.
  * @param tlsKey The PEM file of the certificate's key.
  * @param tlsServerName The name in the nodes' certificates.
+ * @param tokenFile The file with a bearer token. It needs TLS.
  * @param security Logins with passwords.
  * @param session HTTP sessions.
  */
@@ -48,26 +49,74 @@ public record HoldfastProperties(
     String tlsCert,
     String tlsKey,
     String tlsServerName,
+    String tokenFile,
     @DefaultValue Security security,
     @DefaultValue Sessions session) {
+  /** Spring binds the properties with this constructor. */
+  @ConstructorBinding
+  public HoldfastProperties {}
+
+  /** Leaves {@code tokenFile} unset. */
+  public HoldfastProperties(
+      List<String> endpoints,
+      List<String> adminEndpoints,
+      Boolean endpointsOnly,
+      String cluster,
+      String realm,
+      String caller,
+      String zone,
+      String region,
+      Duration timeout,
+      Duration closeTimeout,
+      Integer callsMax,
+      String tlsCa,
+      String tlsCert,
+      String tlsKey,
+      String tlsServerName,
+      Security security,
+      Sessions session) {
+    this(
+        endpoints,
+        adminEndpoints,
+        endpointsOnly,
+        cluster,
+        realm,
+        caller,
+        zone,
+        region,
+        timeout,
+        closeTimeout,
+        callsMax,
+        tlsCa,
+        tlsCert,
+        tlsKey,
+        tlsServerName,
+        null,
+        security,
+        session);
+  }
+
   /**
    * Logins with passwords.
    *
    * @param enabled Whether Spring Security checks passwords against Holdfast.
    * @param failureTime How long a failed login takes at least, to hide who has an account.
    * @param ownPasswords whether the application's own hash logs in an account without credentials
+   * @param otherAccounts Whether a manager that was given the starter's provider admits accounts
+   *     that the application's own checks lack or refuse.
    */
   public record Security(
       @DefaultValue("true") boolean enabled,
       @DefaultValue("300ms") Duration failureTime,
-      @DefaultValue("false") boolean ownPasswords) {
+      @DefaultValue("false") boolean ownPasswords,
+      @DefaultValue("false") boolean otherAccounts) {
     /** Spring binds the properties with this constructor. */
     @ConstructorBinding
     public Security {}
 
-    /** Leaves {@code ownPasswords} off. */
+    /** Leaves {@code ownPasswords} and {@code otherAccounts} off. */
     public Security(boolean enabled, Duration failureTime) {
-      this(enabled, failureTime, false);
+      this(enabled, failureTime, false, false);
     }
   }
 
@@ -111,6 +160,7 @@ public record HoldfastProperties(
     set("tls-cert", tlsCert, file -> settings.tlsCert(Path.of(file)));
     set("tls-key", tlsKey, file -> settings.tlsKey(Path.of(file)));
     set("tls-server-name", tlsServerName, settings::tlsServerName);
+    set("token-file", tokenFile, file -> settings.tokenFile(Path.of(file)));
     return settings;
   }
 

@@ -35,12 +35,13 @@ public class HoldfastSecurityAutoConfiguration {
       Holdfast holdfast,
       AccountAuthorities authorities,
       HoldfastProperties properties,
+      CheckedProviders providers,
       ObjectProvider<CompromisedPasswordChecker> checkers) {
     return new PasswordLogins(
         holdfast,
         authorities,
-        properties.security().failureTime(),
-        properties.security().ownPasswords(),
+        properties.security(),
+        providers::hasOwnProviderBean,
         checkers.orderedStream().toArray(CompromisedPasswordChecker[]::new));
   }
 

@@ -31,7 +31,7 @@ import org.springframework.security.core.userdetails.UserDetails;
  *
  * @param tables those of this manager and its parents. Those of a child call {@link #noteRefusal}
  * @param admitsOthers whether an account may log in that no table knows. That is so if the
- *     application has added the starter's provider itself, or checks no passwords of its own
+ *     application has asked for it, or checks no passwords of its own
  */
 record OwnUsersFirst(
     PasswordLogins logins, List<CheckedDaoProvider> tables, BooleanSupplier admitsOthers)
@@ -48,7 +48,7 @@ record OwnUsersFirst(
 
   @Override
   public boolean supports(Class<?> request) {
-    return logins.supports(request);
+    return UsernamePasswordAuthenticationToken.class.isAssignableFrom(request);
   }
 
   @Override

@@ -11,12 +11,12 @@ import dev.holdfast.passwords.Passwords;
 import dev.holdfast.v1.Account;
 import java.lang.System.Logger.Level;
 import java.lang.ref.WeakReference;
-import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
@@ -42,8 +42,8 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
 
   private final Holdfast holdfast;
   private final AccountAuthorities authorities;
-  private final Duration failureTime;
-  private final boolean allowsOwnPasswords;
+  private final HoldfastProperties.Security settings;
+  private final BooleanSupplier hasOwnProviderBean;
   private final List<CompromisedPasswordChecker> checkers;
 
   /** The request whose wrong password this thread has recorded last. */
@@ -52,14 +52,24 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   PasswordLogins(
       Holdfast holdfast,
       AccountAuthorities authorities,
-      Duration failureTime,
-      boolean allowsOwnPasswords,
+      HoldfastProperties.Security settings,
+      BooleanSupplier hasOwnProviderBean,
       CompromisedPasswordChecker... checkers) {
     this.holdfast = holdfast;
     this.authorities = authorities;
-    this.failureTime = failureTime;
-    this.allowsOwnPasswords = allowsOwnPasswords;
+    this.settings = settings;
+    this.hasOwnProviderBean = hasOwnProviderBean;
     this.checkers = List.of(checkers);
+  }
+
+  boolean admitsOtherAccounts() {
+    return settings.otherAccounts();
+  }
+
+  /** This covers the managers that {@link CheckedProviders} cannot find, as in a controller. */
+  @Override
+  public boolean supports(Class<?> request) {
+    return super.supports(request) && (admitsOtherAccounts() || !hasOwnProviderBean.getAsBoolean());
   }
 
   @Override
@@ -191,7 +201,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   private boolean allowsCopy(Account account, Authentication request) {
     LoginRecord login = byId(holdfast.logins().withAccount(), account.getAccountId()).orElse(null);
     if (login != null && login.isActive() && login.credentials().isEmpty()) {
-      return allowsOwnPasswords
+      return settings.ownPasswords()
           || refuse(login.accountId(), "it has none, and holdfast.security.own-passwords is off");
     }
     return admits(login, request) && succeeds(login);
@@ -332,7 +342,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   /** Waits until the login has taken the minimum time of a failure. */
   BadCredentialsException refusal(long startNs) {
     try {
-      TimeUnit.NANOSECONDS.sleep(startNs + failureTime.toNanos() - System.nanoTime());
+      TimeUnit.NANOSECONDS.sleep(startNs + settings.failureTime().toNanos() - System.nanoTime());
     } catch (InterruptedException stopping) {
       Thread.currentThread().interrupt();
     }

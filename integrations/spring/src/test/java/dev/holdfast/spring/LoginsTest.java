@@ -95,7 +95,7 @@ class LoginsTest extends WithNode {
 
   @Test
   void aRefusalWaitsForTheFailureTime() {
-    var slow = new PasswordLogins(holdfast, account -> List.of(), Duration.ofSeconds(1), false);
+    var slow = provider(account -> List.of(), Duration.ofSeconds(1));
     long startNs = System.nanoTime();
     assertThrows(BadCredentialsException.class, () -> slow.authenticate(request("nobody", "x")));
     assertTrue(System.nanoTime() - startNs > 990_000_000);
@@ -113,7 +113,7 @@ class LoginsTest extends WithNode {
           change.run();
           return List.of();
         };
-    var logins = new PasswordLogins(holdfast, meanwhile, Duration.ZERO, false);
+    var logins = provider(meanwhile, Duration.ZERO);
     assertThrows(BadCredentialsException.class, () -> logins.authenticate(request(id, PASSWORD)));
   }
 

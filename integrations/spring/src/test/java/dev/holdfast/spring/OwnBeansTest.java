@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.holdfast.Factor;
 import dev.holdfast.LoginRecord;
@@ -36,6 +37,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.ObservationAuthenticationManager;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.TestingAuthenticationProvider;
@@ -113,6 +115,7 @@ class OwnBeansTest extends WithNode {
   private ConfigurableApplicationContext application;
   private String rememberMe;
   private boolean ownPasswords;
+  private boolean otherAccounts;
   private volatile Authentication latest;
 
   @BeforeEach
@@ -221,6 +224,7 @@ class OwnBeansTest extends WithNode {
   @ParameterizedTest
   @ValueSource(strings = {"bean", "manager", "chain", "before the starter"})
   void anOwnProviderMayCheckTheSecondFactor(String place) throws Exception {
+    otherAccounts = place.endsWith("starter");
     var own =
         new DaoAuthenticationProvider((UserDetailsService) this::details) {
           @Override
@@ -263,6 +267,40 @@ class OwnBeansTest extends WithNode {
     start(chain -> {}, operators, new ProviderManager(customers));
     assertEquals(IN, post("root", "own"));
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aManagerThatIsNoBeanCountsAsAnOwnCheck() throws Exception {
+    AuthenticationManager own =
+        request -> {
+          throw new BadCredentialsException("the code is missing");
+        };
+    var customers = new UsernamePasswordAuthenticationFilter(own);
+    customers.setFilterProcessesUrl("/customers");
+    start(
+        chain -> chain.addFilterBefore(customers, UsernamePasswordAuthenticationFilter.class),
+        new InMemoryUserDetailsManager(user("root", "{noop}own")));
+    assertEquals(IN, post("root", "own"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aManagerOfAllProviderBeansAdmitsOnlyOwnUsers(boolean isSubclass) throws Exception {
+    UserDetailsService staff =
+        new InMemoryUserDetailsManager(user("staff", "{noop}own"))::loadUserByUsername;
+    start(
+        chain ->
+            chain.authenticationManager(ofAll(chain.getSharedObject(ApplicationContext.class))),
+        isSubclass
+            ? new DaoAuthenticationProvider(staff) {}
+            : new DaoAuthenticationProvider(staff));
+    assertEquals(IN, post("staff", "own"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+    // The starter never sees this manager.
+    assertThrows(
+        BadCredentialsException.class,
+        () -> ofAll(application).authenticate(request("ada", PASSWORD)));
   }
 
   @Test
@@ -357,6 +395,7 @@ class OwnBeansTest extends WithNode {
   @ParameterizedTest
   @ValueSource(strings = {"bean", "chain", "behind the starter"})
   void aTableDecidesOnItsUsersUnderEveryName(String place) throws Exception {
+    otherAccounts = place.endsWith("starter");
     Map<String, User.UserBuilder> table = new ConcurrentHashMap<>();
     UserDetailsService users =
         name ->
@@ -418,6 +457,11 @@ class OwnBeansTest extends WithNode {
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
 
+  private static ProviderManager ofAll(ApplicationContext beans) {
+    return new ProviderManager(
+        beans.getBeansOfType(AuthenticationProvider.class).values().stream().toList());
+  }
+
   private static void addStarter(HttpSecurity chain) {
     chain.authenticationProvider(
         chain.getSharedObject(ApplicationContext.class).getBean(PasswordLogins.class));
@@ -477,6 +521,7 @@ class OwnBeansTest extends WithNode {
             "--holdfast.endpoints=" + node.endpoint(),
             "--holdfast.realm=" + realm(),
             "--holdfast.security.own-passwords=" + ownPasswords,
+            "--holdfast.security.other-accounts=" + otherAccounts,
             "--holdfast.timeout=1m",
             "--holdfast.security.failure-time=0s");
   }

@@ -66,6 +66,7 @@ class StarterTest extends WithNode {
   @CsvSource({
     "tls-certificate=x, holdfast.tls-certificate",
     "timeout=0s, holdfast.timeout",
+    "token-file=token, a token needs TLS",
     "endpoints=, no endpoints",
     "realm=absent, REALM_NOT_FOUND",
     "session.collection=absent, --unique-keys",
@@ -77,6 +78,13 @@ class StarterTest extends WithNode {
     application()
         .withPropertyValues("holdfast." + setting)
         .run(context -> assertThat(context).getFailure().hasStackTraceContaining(message));
+  }
+
+  @Test
+  void aSupplierBeanReachesTheClient() {
+    application()
+        .withBean(TokenSupplier.class, () -> () -> "a.b.c")
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining("needs TLS"));
   }
 
   @Test

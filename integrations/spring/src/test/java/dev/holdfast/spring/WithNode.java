@@ -65,12 +65,13 @@ abstract class WithNode {
 
   Authentication logIn(String id, String password) {
     return new ProviderManager(
-            new PasswordLogins(
-                holdfast,
-                account -> AuthorityUtils.createAuthorityList("ROLE_USER"),
-                Duration.ZERO,
-                false))
+            provider(account -> AuthorityUtils.createAuthorityList("ROLE_USER"), Duration.ZERO))
         .authenticate(request(id, password));
+  }
+
+  PasswordLogins provider(AccountAuthorities authorities, Duration failureTime) {
+    var settings = new HoldfastProperties.Security(true, failureTime);
+    return new PasswordLogins(holdfast, authorities, settings, () -> false);
   }
 
   static Authentication request(String id, String password) {
