@@ -1,7 +1,7 @@
 //! The Helm chart in `cluster/helm/holdfast`.
 //!
-//! No test runs a container. The tests here read what the chart renders, `control_plane` gives it
-//! to a real API server, and `pods` starts real nodes from it.
+//! Only `tests/pods` runs containers. The tests here read what the chart renders, `control_plane`
+//! gives it to a real API server, and `pods` starts real nodes from it.
 
 mod control_plane;
 mod helm;
@@ -53,6 +53,9 @@ const REFUSALS: &[(&str, &str)] = &[
     ("load.node=10", "either load.file or load.move"),
     ("load.node=10,load.file=-", "/load/file"),
     ("recover.node=10", "needs a new dataDirectory"),
+    ("tls.ca.key=bundle.pem", "either tls.ca.secret or tls.ca.configMap"),
+    ("tokens.kubernetes.enabled=true", "list each Kubernetes cluster in tokens.issuers"),
+    ("rollout.wait=soon", "/rollout/wait"),
     ("replicaCount=3", "replicaCount"),
 ];
 
@@ -250,6 +253,56 @@ fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
         for path in ["/tmp", "/run/agent"] {
             assert!(mounts.iter().any(|mount| mount["mountPath"] == path), "{path}");
         }
+    }
+}
+
+#[test]
+fn a_rollout_must_be_asked_for_and_may_delete_only_its_own_pods() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => {
+            return skip(
+                "a_rollout_must_be_asked_for_and_may_delete_only_its_own_pods",
+                &why,
+            );
+        }
+    };
+    for set in ["region=eu", "rollout.enabled=true,stopped=true"] {
+        assert_eq!(of_kind(&helm.render("template", set), "Role").count(), 0, "{set}");
+    }
+    let objects = helm.render("template", "rollout.enabled=true,region=us");
+    for rule in list(&named(&objects, "Role", "holdfast-rollout")["rules"]) {
+        if rule["verbs"] != json!(["list"]) && rule["verbs"] != json!(["get"]) {
+            assert_eq!(rule["resourceNames"], json!(["holdfast-a-110"]));
+        }
+    }
+}
+
+#[test]
+fn an_issuer_makes_a_new_revision_that_admits_no_unknown_caller() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => {
+            return skip(
+                "an_issuer_makes_a_new_revision_that_admits_no_unknown_caller",
+                &why,
+            );
+        }
+    };
+    let issuer = "tokens.issuers[0].name=staff,tokens.issuers[0].audience=holdfast,\
+                  tokens.issuers[0].issuer=https://login.example";
+    let [before, after] = ["region=eu", issuer].map(|set| helm.render("template", set));
+    assert_ne!(
+        named(&before, "StatefulSet", "holdfast-a")["spec"]["template"],
+        named(&after, "StatefulSet", "holdfast-a")["spec"]["template"]
+    );
+    let config = text(&named(&after, "ConfigMap", "holdfast-a")["data"]["node.toml"]);
+    for line in [
+        "[[tls.issuers]]",
+        "require_client_cert = false",
+        "require_identity = true",
+    ] {
+        assert!(config.contains(line), "{config}");
     }
 }
 

@@ -50,6 +50,7 @@ cargo xtask COMMAND
   test upgrade       build each release, and test an upgrade from it and the way back
   test advisories    look the dependencies up in the RustSec database, which needs the internet
   test image         as root: build the container image with Debian's tools, and run it
+  test pods          as root: install, upgrade and resize the Helm chart on real kubelets
   sim [--minutes M] [--ledger FILE]
                      run simulated clusters with different seeds on all cores, by default for a minute
   sim --seed N | --scenario NAME

@@ -31,12 +31,13 @@ use background::Background;
 use tally::Tally;
 
 /// The steps in order, each with its name on the command line and a description.
-const STEPS: [(&str, &str); 17] = [
+const STEPS: [(&str, &str); 19] = [
     (
         "fmt",
         "formatting, files that are never compiled, ignored tests, and circles of imports",
     ),
     ("pages", "links between pages, and pages made from the code"),
+    ("scripts", "lints of the scripts in tests/pods"),
     ("clippy", "lints, warnings denied"),
     ("deny", "licences, bans, sources"),
     ("advisories", "known vulnerabilities of dependencies"),
@@ -61,6 +62,7 @@ const STEPS: [(&str, &str); 17] = [
         "image",
         "the container image, as its user and with a read-only root",
     ),
+    ("pods", "the Helm chart on real kubelets"),
     ("tour", "the commands of the README and the pages in docs/"),
     ("doc-tests", "examples in the documentation"),
     ("docs", "documentation, warnings denied"),
@@ -68,7 +70,7 @@ const STEPS: [(&str, &str); 17] = [
 
 /// The steps that run only when they are named, because they need the internet, old builds or a
 /// container engine.
-const ONLY_BY_NAME: [&str; 3] = ["advisories", "upgrade", "image"];
+const ONLY_BY_NAME: [&str; 4] = ["advisories", "upgrade", "image", "pods"];
 
 /// The packages with tests that exist only in the simulation. In each package, these tests are a
 /// separate program called `simulated`.
@@ -295,6 +297,8 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
         "porcupine" => porcupine_tests()?,
         "upgrade" => return test_upgrades(tally),
         "image" => image_test()?,
+        "scripts" => return check_scripts(tally),
+        "pods" => return test_pods(tally),
         "tour" => return take_tour(tally),
         "docs" => {
             let mut command = cargo(&["doc", "--workspace", "--no-deps"]);
@@ -358,11 +362,48 @@ fn image_test() -> Result<Command, Failure> {
         return Err("only root can run the step `image`".to_owned());
     }
     let out = workspace::target_dir()?.join(concat!("image-", env!("CARGO_PKG_VERSION")));
-    let [binary, out] = [workspace::build_holdfast()?, out].map(|path| path.display().to_string());
-    package::run(&["--only", "program", "--binary", &binary, "--out", &out].map(str::to_owned))?;
+    make_package(&workspace::build_holdfast()?, &out)?;
     let mut command = Command::new(workspace::root().join("tests/stories/package/image.sh"));
     command.arg(out);
     Ok(command)
+}
+
+fn make_package(binary: &Path, out: &Path) -> Result<(), Failure> {
+    let [binary, out] = [binary, out].map(|path| path.display().to_string());
+    package::run(&["--only", "program", "--binary", &binary, "--out", &out].map(str::to_owned))
+}
+
+fn check_scripts(tally: &mut Tally) -> Result<StepEnd, Failure> {
+    if !workspace::installed("shellcheck") {
+        return Ok(StepEnd::Skipped("shellcheck is not installed".to_owned()));
+    }
+    let mut command = Command::new("sh");
+    command.args(["-c", "shellcheck tests/pods/*.sh"]);
+    stream(command.current_dir(workspace::root()), tally)
+}
+
+/// Makes the Debian packages of release 0.4.0 and of this one, and runs the chart with them.
+fn test_pods(tally: &mut Tally) -> Result<StepEnd, Failure> {
+    if !prerequisites::is_root() {
+        return Err("only root can run the step `pods`".to_owned());
+    }
+    let release = releases::RELEASES
+        .into_iter()
+        .find(|release| release.version == "0.4.0");
+    let Some(old) = release.ok_or("release 0.4.0 is unknown")?.program()? else {
+        let why = "the history of this clone lacks release 0.4.0 (git fetch --unshallow)";
+        return Ok(StepEnd::Skipped(why.to_owned()));
+    };
+    let out = workspace::target_dir()?.join("pods");
+    let _ = fs::remove_dir_all(&out);
+    make_package(&old, &out)?;
+    make_package(&given_or_built_holdfast()?, &out)?;
+    let end = stream(
+        Command::new(workspace::root().join("tests/pods/run.sh")).arg(out),
+        tally,
+    )?;
+    tally.passed += u64::from(matches!(end, StepEnd::Passed));
+    Ok(end)
 }
 
 fn end_to_end_tests() -> Result<Command, Failure> {

@@ -8,6 +8,13 @@ dataDirectory: data
 # an installation, so set this to false after the first one.
 init: true
 
+# A job that replaces outdated pods one at a time, and removes the members whose pods an upgrade or
+# a rollback takes away. Helm waits for it, so give Helm a --timeout for all pods together.
+rollout:
+  enabled: false
+  # How long the job waits for each step, such as the return of a pod.
+  wait: 10m
+
 # Stops all nodes, and keeps their volumes. `restore`, `recover` and `load` keep them stopped, too.
 stopped: false
 # A job that runs `holdfast backup restore` on the volume of one node.
@@ -73,6 +80,24 @@ tls:
   secret: ""
   # Or an issuer of cert-manager that fills in ca.crt, such as { kind: Issuer, name: holdfast-ca }:
   issuerRef: {}
+  # The authorities that nodes trust instead of that ca.crt: { configMap: NAME } or { secret: NAME }.
+  # Add `key` if it is not ca.crt.
+  ca: {}
+  # Authorities that count for clients, and never for nodes. It has the same form.
+  clientCa: {}
+
+# With an issuer of tokens, each call needs a certificate or a token. To decide that yourself, set
+# both config.tls.require_identity and config.tls.require_client_cert.
+tokens:
+  # The service accounts of this Kubernetes cluster, as token:k8s:system:serviceaccount:NAMESPACE:NAME.
+  kubernetes:
+    enabled: false
+    # As in `kubectl get --raw /.well-known/openid-configuration`.
+    issuer: https://kubernetes.default.svc.cluster.local
+    audience: holdfast
+  # Each is a table of the setting tls.issuers. Its files can come from extraSecrets.
+  issuers: []
+  #  - { name: staff, issuer: "https://login.example/realms/staff", audience: holdfast }
 
 rootKey:
   # A Secret with root.key, from `holdfast key create`. Other sources go into `config.root_key`.
@@ -138,7 +163,7 @@ initContainers: []
 # need one, too, make it an init container with `restartPolicy: Always`.
 sidecars: []
 jobs:
-  # Of the jobs that found the cluster and check an upgrade.
+  # Of the jobs that found the cluster and that check or roll out an upgrade.
   resources:
     requests: { cpu: 100m, memory: 128Mi }
     limits: { memory: 512Mi }

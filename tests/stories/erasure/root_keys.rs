@@ -1,7 +1,7 @@
 //! Root keys that expire or are lost, and the receipt keys of restored clusters.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use holdfast_tests::cli::{self, CommandOutput};
 use holdfast_tests::cluster::{Cluster, Options};
@@ -212,7 +212,10 @@ async fn a_token_is_renewed_and_its_end_stops_restarts() {
     .await;
     tokio::time::sleep(Duration::from_secs(13)).await;
     ok(&cluster, "key rotate --root-only").await;
-    let upgrade = "cluster upgrade --started-before 2100-01-01T00:00:00Z --timeout 1s";
+    let endless = "cluster upgrade --started-before 2100-01-01T00:00:00Z";
+    expect(holdfast(&cluster, endless).await, 2, "is in the future");
+    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let upgrade = &format!("cluster upgrade --started-before {now}s --timeout 1s");
     assert_eq!(ok(&cluster, upgrade).await["node_id"], 1);
 
     // The lower limit leaves this token less than a tenth of its life.

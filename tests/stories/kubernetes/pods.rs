@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_tests::cli::CommandOutput;
+use holdfast_tests::cluster::binary;
 use holdfast_tests::{eventually, skip};
 
 use super::helm::{Helm, NEW_CLUSTER, ONE_REGION, list, succeeded};
@@ -155,6 +156,25 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
         machines.run_job("members").code == Some(0)
     })
     .await;
+}
+
+/// A pod on a busy machine accepts connections long before it answers them.
+#[test]
+fn the_founding_outlasts_a_silent_handshake() {
+    let folder = tempfile::tempdir().unwrap();
+    let holdfast = |line: &str| -> CommandOutput {
+        let mut command = std::process::Command::new(binary());
+        command.env_clear().current_dir(folder.path());
+        command.args(line.split(' ')).output().unwrap().into()
+    };
+    succeeded(holdfast("cert create-ca"));
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, began) = (silent.local_addr().unwrap(), std::time::Instant::now());
+    let output = holdfast(&format!(
+        "cluster init --wait 6s --tls-ca ca.pem --admin-endpoints {address}"
+    ));
+    assert!(began.elapsed() >= Duration::from_secs(6), "{}", output.stderr);
+    assert!(output.stderr.contains(&address.to_string()), "{}", output.stderr);
 }
 
 #[tokio::test]

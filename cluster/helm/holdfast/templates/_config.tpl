@@ -21,6 +21,7 @@ adds its id and its host through the environment.
   "automation" (dict "voters" (len $layout.voters) "leader_zones" $values.leaderZones "rebuild_empty" $values.rebuildEmpty)
 -}}
 {{- if $values.rootKey.secret }}{{ $_ := set $own "root_key" (dict "file" "/etc/holdfast/root.key") }}{{ end -}}
+{{- if $values.tls.clientCa }}{{ $_ := set $own.tls "client_ca" "/etc/holdfast/client-ca.crt" }}{{ end -}}
 {{- if $layout.backupPlace -}}
   {{- $_ := set $own "backup" (dict "place" $layout.backupPlace) -}}
   {{- if $values.backup.keySecret }}{{ $_ := set $own.backup "key_file" "/etc/holdfast/backup.key" }}{{ end -}}
@@ -35,15 +36,36 @@ adds its id and its host through the environment.
 {{- range $section, $settings := $values.config -}}
   {{- range $name, $_ := $settings -}}
     {{- $setting := printf "%s.%s" $section $name -}}
-    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members" "cluster.found")) -}}
+    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members" "cluster.found" "tls.issuers")) -}}
       {{- fail (printf "remove config.%s: the chart sets it from its other values" $setting) -}}
     {{- end -}}
   {{- end -}}
+{{- end -}}
+{{- $issuers := ($values.tokens).issuers | default list -}}
+{{- $kubernetes := ($values.tokens).kubernetes | default dict -}}
+{{- if $kubernetes.enabled -}}
+  {{- $issuers = append $issuers (dict
+    "name" "k8s"
+    "issuer" ($kubernetes.issuer | default "https://kubernetes.default.svc.cluster.local")
+    "audience" ($kubernetes.audience | default "holdfast")
+    "keys_url" "https://kubernetes.default.svc/openid/v1/jwks"
+    "ca" "/etc/holdfast/kubernetes-ca.crt"
+    "token_file" "/etc/holdfast/kubernetes-token") -}}
+{{- end -}}
+{{- /* The chart's default would refuse a token's caller at the handshake. */ -}}
+{{- if and $issuers $sections.tls.require_client_cert (not (hasKey $sections.tls "require_identity")) -}}
+  {{- $_ := set (set $sections.tls "require_client_cert" false) "require_identity" true -}}
 {{- end -}}
 {{- /* toToml would write the numbers of a values file as fractions. */ -}}
 {{- range $section, $settings := $sections }}
 [{{ $section }}]
   {{- range $name, $value := $settings }}
+{{ $name }} = {{ toJson $value }}
+  {{- end }}
+{{- end }}
+{{- range $issuers }}
+[[tls.issuers]]
+  {{- range $name, $value := . }}
 {{ $name }} = {{ toJson $value }}
   {{- end }}
 {{- end }}

@@ -7,6 +7,7 @@ The nodes of all regions, as JSON. Every other template reads this, so each begi
   local            those of them that belong to this release
   fill             the values of restore, recover or load, if one of them is set
   stopped          whether no node may run
+  rollsOut         whether a job removes members and replaces pods
   dataDir          the data directory in a pod
   backupPlace      the place of backups, if there is one
 */}}
@@ -30,6 +31,7 @@ The nodes of all regions, as JSON. Every other template reads this, so each begi
   "dataDir" (printf "/var/lib/holdfast/%s" (.Values.dataDirectory | default "data"))
   "backupPlace" (ternary .Values.backup.bucket "/mnt/backups" (empty .Values.backup.claim))
 -}}
+{{- $_ := set $layout "rollsOut" (and (.Values.rollout).enabled (not $layout.stopped)) -}}
 {{- range $name, $region := $regions -}}
   {{- $domain := $region.domain | default (printf "%s-nodes.%s.svc.cluster.local" $.Release.Name $.Release.Namespace) -}}
   {{- if eq $name $here }}{{ $_ := set $layout "domain" $domain }}{{ end -}}

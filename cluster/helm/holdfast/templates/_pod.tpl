@@ -1,12 +1,16 @@
 {{/* What the pods of nodes and of jobs have in common. */}}
 
-{{/* Takes the root context, whether the pod is a node, and a zone, which may be empty. Gives fields of a pod. */}}
+{{/*
+Takes the root context, whether the pod is a node, the account with which it calls Kubernetes, and a
+zone. The last two may be empty. Gives fields of a pod.
+*/}}
 {{- define "holdfast.pod" -}}
 {{- $isNode := index . 1 -}}
+{{- $account := index . 2 -}}
 {{- $zone := last . -}}
 {{- with first . -}}
-serviceAccountName: {{ .Release.Name }}
-automountServiceAccountToken: false
+serviceAccountName: {{ $account | default .Release.Name }}
+automountServiceAccountToken: {{ not (empty $account) }}
 # The variables of a Service named holdfast would begin like those of the program.
 enableServiceLinks: false
 {{- with .Values.image.pullSecrets }}
@@ -110,8 +114,10 @@ Gives all volumes but data.
       {{- with $configMap }}
       - configMap: { name: {{ . }} }
       {{- end }}
+      {{- $certificate := list (.Values.tls.secret | default (printf "%s-tls" .Release.Name)) "tls.crt" "tls.key" }}
+      {{- if not .Values.tls.ca }}{{ $certificate = append $certificate "ca.crt" }}{{ end }}
       {{- $files := list
-        (list (.Values.tls.secret | default (printf "%s-tls" .Release.Name)) "tls.crt" "tls.key" "ca.crt")
+        $certificate
         (list .Values.rootKey.secret "root.key")
         (list .Values.backup.keySecret "backup.key") }}
       {{- range $files }}
@@ -123,6 +129,20 @@ Gives all volumes but data.
             - { key: {{ . }}, path: {{ . }} }
             {{- end }}
       {{- end }}
+      {{- end }}
+      {{- range $path, $bundle := dict "ca.crt" .Values.tls.ca "client-ca.crt" .Values.tls.clientCa }}
+      {{- with $bundle }}
+      - {{ ternary "configMap" "secret" (empty .secret) }}:
+          name: {{ .secret | default .configMap | quote }}
+          items: [{ key: {{ .key | default "ca.crt" | quote }}, path: {{ $path }} }]
+      {{- end }}
+      {{- end }}
+      {{- if ((.Values.tokens).kubernetes).enabled }}
+      # Every service account may fetch the keys that sign tokens.
+      - serviceAccountToken: { path: kubernetes-token }
+      - configMap:
+          name: kube-root-ca.crt
+          items: [{ key: ca.crt, path: kubernetes-ca.crt }]
       {{- end }}
       {{- range .Values.extraSecrets }}
       - secret: { name: {{ quote . }} }
@@ -159,6 +179,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 Takes the root context, the layout and a job. Gives the spec of a Job that runs the program.
 
   args              its arguments
+  account           the service account with which it calls Kubernetes
   command           what runs instead of the program
   sources           further sources of /etc/holdfast
   input, env        the source of a volume at /mnt/input, and further variables
@@ -182,7 +203,7 @@ template:
     {{- end }}
   spec:
     restartPolicy: Never
-    {{- include "holdfast.pod" (list $root false ($job.group).zone) | nindent 4 }}
+    {{- include "holdfast.pod" (list $root false $job.account ($job.group).zone) | nindent 4 }}
     containers:
       - name: holdfast
         {{- with $job.command }}

@@ -46,6 +46,11 @@
 {{- if eq (empty $values.tls.secret) (empty $values.tls.issuerRef) -}}
   {{- fail "set either tls.secret or tls.issuerRef: the nodes need a certificate" -}}
 {{- end -}}
+{{- range $name, $bundle := pick $values.tls "ca" "clientCa" -}}
+  {{- if and $bundle (eq (empty $bundle.secret) (empty $bundle.configMap)) -}}
+    {{- fail (printf "set either tls.%s.secret or tls.%s.configMap" $name $name) -}}
+  {{- end -}}
+{{- end -}}
 {{- if and $values.backup.bucket $values.backup.claim -}}
   {{- fail "set only one of backup.bucket and backup.claim" -}}
 {{- end -}}
@@ -66,6 +71,9 @@
   {{- end -}}
 {{- end -}}
 {{- if gt (len $values.regions) 1 -}}
+  {{- if (($values.tokens).kubernetes).enabled -}}
+    {{- fail "other regions could not check the tokens of tokens.kubernetes: list each Kubernetes cluster in tokens.issuers" -}}
+  {{- end -}}
   {{- if $values.backup.claim -}}
     {{- fail "other regions cannot reach backup.claim: use backup.bucket" -}}
   {{- end -}}

@@ -5,6 +5,8 @@
 {{- range $layout.nodes }}{{ $members = append $members .host }}{{ end }}
 {{- /* A rollback renders nothing. It runs the stored hooks of the revision that it goes back to. */}}
 {{- $jobs := dict "members" (dict "args" $members "hook" (ternary "pre-upgrade,pre-rollback" "pre-rollback" $changes.removesPods)) }}
+{{- /* The rollout's first job removes these members. Only a rollback's clusterId is left to check. */}}
+{{- if $layout.rollsOut }}{{ $_ := set $jobs "members" (dict "args" $members "hook" "pre-rollback" "weight" "3") }}{{ end }}
 {{- if .Release.IsUpgrade }}
 {{- $node := first $layout.local }}
 {{- /* No group has a dot in its name. */}}
@@ -33,6 +35,9 @@ metadata:
   labels: {{- include "holdfast.labels" $ | nindent 4 }}
   annotations:
     helm.sh/hook: {{ $job.hook }}
+    {{- with $job.weight }}
+    helm.sh/hook-weight: {{ quote . }}
+    {{- end }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec: {{- include "holdfast.job" (list $ $layout $job) | nindent 2 }}

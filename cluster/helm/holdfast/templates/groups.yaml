@@ -5,6 +5,7 @@
 {{- with $ }}
 {{- $name := printf "%s-%s" .Release.Name $key }}
 {{- $count := dig "count" 1 $group | int }}
+{{- $config := include "holdfast.config" (list . $layout $group) | trim }}
 {{- if gt (len $name) 52 }}
   {{- fail (printf "%s is too long for a StatefulSet, which may have 52 characters: shorten the name of the release or the group" $name) }}
 {{- end }}
@@ -15,7 +16,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "holdfast.labels" . | nindent 4 }}
 data:
-  node.toml: | {{- include "holdfast.config" (list . $layout $group) | trim | nindent 4 }}
+  node.toml: | {{- $config | nindent 4 }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -47,11 +48,12 @@ spec:
         holdfast/group: {{ quote $key }}
         app.kubernetes.io/component: {{ ternary "replica" "quorum" (eq $group.role "replica") }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      annotations:
+        # A node reads its settings at the start, so other settings must make another revision.
+        holdfast/settings: {{ sha256sum $config | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      {{- include "holdfast.pod" (list . true $group.zone) | nindent 6 }}
+      {{- include "holdfast.pod" (list . true "" $group.zone) | nindent 6 }}
       terminationGracePeriodSeconds: 60
       containers:
         - name: holdfast

@@ -59,7 +59,12 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
                 .await
             {
                 Ok(answer) => break 'asking answer,
-                Err(error) => errors.push(error),
+                Err(mut error) => {
+                    if error.reason.is_empty() && !error.message.contains(address.as_str()) {
+                        error.message = format!("{address}: {}", error.message);
+                    }
+                    errors.push(error);
+                }
             }
         }
         let is_worth_waiting = errors.iter().any(may_pass);
@@ -84,7 +89,10 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
 }
 
 fn may_pass(error: &ClientError) -> bool {
+    // A handshake that times out, or a connection that breaks, has one of these codes.
+    let is_broken = error.reason.is_empty() && matches!(error.code, Code::Unknown | Code::Cancelled);
     matches!(error.code, Code::Unavailable | Code::DeadlineExceeded)
+        || (is_broken && !error.is_about_certificate())
 }
 
 async fn wait_for_leader(client: &Client, global: &Global) -> Result<(), Failure> {

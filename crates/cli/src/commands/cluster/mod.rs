@@ -13,6 +13,7 @@ pub(super) mod privacy;
 mod promote;
 mod remove;
 mod replace;
+mod roll_out;
 mod set_addresses;
 mod snapshot;
 mod status;
@@ -38,6 +39,7 @@ pub(crate) enum Cluster {
     Transfer(transfer::Transfer),
     Drain(drain::Drain),
     Upgrade(upgrade::Upgrade),
+    RollOut(roll_out::RollOut),
     ConfirmTime(confirm_time::ConfirmTime),
     Snapshot(snapshot::Snapshot),
     Forget(forget::Forget),
@@ -58,6 +60,7 @@ pub(crate) async fn run(command: &Cluster, global: &Global) -> Result<(), Failur
         Cluster::Transfer(transfer) => transfer::run(transfer, global).await,
         Cluster::Drain(drain) => drain::run(drain, global).await,
         Cluster::Upgrade(upgrade) => upgrade::run(upgrade, global).await,
+        Cluster::RollOut(roll) => roll_out::run(roll, global).await,
         Cluster::ConfirmTime(confirm) => confirm_time::run(confirm, global).await,
         Cluster::Snapshot(snapshot) => snapshot::run(snapshot, global).await,
         Cluster::Forget(forget) => forget::run(forget, global).await,

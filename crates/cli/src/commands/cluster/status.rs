@@ -108,7 +108,7 @@ pub(super) fn hears_quorum(leader: &v1::ShardStatus) -> bool {
 
 /// Whether a node responded, or data was current, less than five seconds ago. After a longer
 /// silence, there is probably a new leader.
-fn is_recent(age: prost_types::Duration) -> bool {
+pub(super) fn is_recent(age: prost_types::Duration) -> bool {
     millis(age) < 5_000
 }
 

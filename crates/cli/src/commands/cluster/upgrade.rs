@@ -1,6 +1,6 @@
 //! `holdfast cluster upgrade`
 
-mod next;
+pub(super) mod next;
 
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 const ANSWER: Duration = Duration::from_secs(2);
 /// How long the command waits by default.
 const PATIENCE: Duration = Duration::from_secs(600);
+/// How far `--started-before` may be ahead, because it may come from the clock of another machine.
+const AHEAD_S_MAX: i64 = 10;
 
 /// Upgrade or restart the nodes one by one.
 ///
@@ -49,6 +51,14 @@ pub(crate) struct Upgrade {
 pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
     if upgrade.finalize {
         return finalize(upgrade, global).await;
+    }
+    let now = jiff::Timestamp::now();
+    if upgrade
+        .started_before
+        .is_some_and(|time| time.seconds > now.as_second() + AHEAD_S_MAX)
+    {
+        let why = "--started-before is in the future, so nodes would be restarted again and again";
+        return Err(Failure::usage(why).hint(format!("give the time at which you began; it is now {now:.0}")));
     }
     let client = global.client()?;
     // `--timeout` is for the whole command. Each call to a node has a shorter limit.
@@ -89,7 +99,7 @@ fn restart(global: &Global, node_id: u64, admin: &str, due: &Due) -> Result<(), 
     output::result(global.output, &document, || {
         let what = match due {
             Due::OlderThan(_) => "install the new release there and restart it",
-            Due::StartedBefore(_) => "restart it",
+            Due::StartedBefore(_) | Due::Nodes(_) => "restart it",
         };
         format!("node {node_id} ({admin}) is next: {what}, then run this command again")
     })

@@ -13,7 +13,7 @@ const BEHIND_MAX: u64 = 1_000;
 
 /// The release of a program. Newer ones are greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Release {
+pub(in crate::commands::cluster) struct Release {
     /// The numbers of the version, such as 0, 3 and 0.
     version: Vec<u64>,
     /// 0.2.0 reports the same version as 0.1.0, but a higher level.
@@ -43,15 +43,17 @@ impl Release {
 
 /// Which nodes must be restarted.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Due {
+pub(in crate::commands::cluster) enum Due {
     OlderThan(Release),
     StartedBefore(Timestamp),
+    Nodes(Vec<u64>),
 }
 
 impl Due {
     fn includes(&self, node: &v1::NodeStatus) -> bool {
         match self {
             Due::OlderThan(release) => Release::of(node) < *release,
+            Due::Nodes(ids) => ids.contains(&node.node_id),
             Due::StartedBefore(time) => {
                 let started = node.start_time.unwrap_or_default();
                 (started.seconds, started.nanos) < (time.seconds, time.nanos)
@@ -62,7 +64,7 @@ impl Due {
 
 /// What to do now.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(in crate::commands::cluster) enum Step {
     /// Restart this node.
     Restart { node_id: u64, admin: String },
     /// Wait, for this reason.
@@ -72,7 +74,7 @@ pub(super) enum Step {
 }
 
 /// The status of the shard according to its leader, if a majority responds to the leader.
-pub(super) fn leader(found: &[Found]) -> Option<&v1::ShardStatus> {
+pub(in crate::commands::cluster) fn leader(found: &[Found]) -> Option<&v1::ShardStatus> {
     let answers = found.iter().filter_map(|found| found.status.as_ref().ok());
     let mut shards = answers.filter_map(|status| status.shards.first());
     shards.find(|shard| shard.role() == v1::ReplicaRole::Leader && hears_quorum(shard))
@@ -94,7 +96,7 @@ pub(super) fn older_than(found: &[Found], release: &Release) -> Option<u64> {
 
 /// The node that can be restarted now, if all other nodes serve and have caught up. The leader
 /// comes last, so that there is only one election.
-pub(super) fn step(found: &[Found], due: &Due) -> Step {
+pub(in crate::commands::cluster) fn step(found: &[Found], due: &Due) -> Step {
     let Some(shard) = leader(found) else {
         return Step::Wait("the cluster has no leader".to_owned());
     };
@@ -138,7 +140,7 @@ pub(super) fn step(found: &[Found], due: &Due) -> Step {
     }
 }
 
-fn node_of(found: &Found) -> Option<&v1::NodeStatus> {
+pub(in crate::commands::cluster) fn node_of(found: &Found) -> Option<&v1::NodeStatus> {
     found.status.as_ref().ok()?.node.as_ref()
 }
 
@@ -157,7 +159,11 @@ fn key_trouble(node: &v1::NodeStatus, due: &Due) -> Option<String> {
 }
 
 /// Why no other node should be restarted while this one is in its present state.
-fn trouble(node_id: u64, node: Option<&v1::NodeStatus>, leader: &v1::ShardStatus) -> Option<String> {
+pub(in crate::commands::cluster) fn trouble(
+    node_id: u64,
+    node: Option<&v1::NodeStatus>,
+    leader: &v1::ShardStatus,
+) -> Option<String> {
     let Some(node) = node else {
         return Some(format!("node {node_id} does not respond"));
     };

@@ -1,0 +1,142 @@
+use super::*;
+
+/// Each word is a node: its id, and letters for what is special. Node 1 leads.
+///
+/// `o`: outdated. `x`: crashed. `d`: drained. `l`: a learner. `f`: in another region.
+fn view(nodes: &str) -> View {
+    let mut shard = v1::ShardStatus {
+        leader_node_id: 1,
+        ..Default::default()
+    };
+    let (mut pods, mut running) = (Vec::new(), Vec::new());
+    for word in nodes.split(' ') {
+        let (node_id, runs) = (word[..1].parse::<u64>().unwrap(), !word.contains('x'));
+        let admin = format!("{node_id}.nodes:7200");
+        let role = if word.contains('l') {
+            v1::MemberRole::Learner
+        } else {
+            v1::MemberRole::Voter
+        };
+        shard.membership.get_or_insert_default().members.push(v1::Member {
+            node_id,
+            role: role.into(),
+            addresses: Some(v1::MemberAddresses {
+                admin: admin.clone(),
+                ..Default::default()
+            }),
+            location: None,
+        });
+        shard.progress.push(v1::MemberProgress {
+            node_id,
+            matched_index: Some(9),
+            last_heard: runs.then(Default::default),
+            ..Default::default()
+        });
+        pods.extend((!word.contains('f')).then(|| Pod {
+            name: node_id.to_string(),
+            is_outdated: word.contains('o'),
+            is_running: runs,
+            is_ready: runs,
+            ..Pod::default()
+        }));
+        running.extend(runs.then_some((node_id, admin, word.contains('d'))));
+    }
+    let found = running.into_iter().map(|(node_id, address, drained)| {
+        let mut shard = shard.clone();
+        if node_id == 1 {
+            shard.set_role(v1::ReplicaRole::Leader);
+        }
+        let serving = if drained {
+            v1::ServingState::Draining
+        } else {
+            v1::ServingState::Serving
+        };
+        let status = Ok(v1::GetStatusResponse {
+            node: Some(v1::NodeStatus {
+                node_id,
+                serving: serving.into(),
+                ..Default::default()
+            }),
+            shards: vec![shard],
+            ..Default::default()
+        });
+        Found {
+            address,
+            node_id: Some(node_id),
+            status,
+        }
+    });
+    View {
+        found: found.collect(),
+        pods,
+    }
+}
+
+/// The voters' ids, and those of the others after a `+`.
+fn layout(ids: &str) -> Layout {
+    let (voters, others) = ids.split_once('+').unwrap_or((ids, ""));
+    let [voters, others] = [voters, others].map(|ids| ids.chars().map(String::from).collect::<Vec<_>>());
+    Layout { voters, others }
+}
+
+fn told(step: Result<Action, Failure>) -> String {
+    match step {
+        Ok(Action::Mend(pod)) => format!("mend {}", pod.name),
+        Ok(Action::Restart { pod, .. }) => format!("restart {}", pod.name),
+        Ok(Action::HandOver(node_id)) => format!("hand over to {node_id}"),
+        Ok(Action::Remove(request)) => format!("remove {}", request.node_id),
+        Ok(Action::Replace(request)) => format!("replace {} by {}", request.old_node_id, request.new_node_id),
+        Ok(Action::Done) => "done".to_owned(),
+        Err(failure) if failure.exit == Exit::Unavailable => format!("wait: {}", failure.message),
+        Err(failure) => format!("refuse: {}", failure.message),
+    }
+}
+
+#[test]
+fn pods_are_replaced_only_while_the_cluster_can_spare_them() {
+    for (nodes, wanted, expected) in [
+        ("1o 2o 3o", "123", "restart 2"),
+        ("1o 2 3", "123", "restart 1"),
+        ("1 2 3", "123", "done"),
+        ("1o 2x 3o", "123", "wait: pod 2"),
+        ("1o 2x 3ox", "123", "wait: pod 2"),
+        ("1 2ox 3", "123", "mend 2"),
+        ("1 2ox 3ox", "123", "mend 2"),
+        ("1o 2fx 3fx", "123", "wait: the cluster has no leader"),
+        ("1o 2o 3fx", "123", "wait: node 3 does not respond"),
+        ("1o 2od 3fd", "123", "wait: node 2 is draining"),
+        ("1 2 3 4 5l", "12345", "wait: 4 of 5 voters"),
+        ("1f 2 3 4l", "12345", "done"),
+    ] {
+        let step = told(view(nodes).update(&layout(wanted)));
+        assert!(step.starts_with(expected), "{nodes}: {step}");
+    }
+}
+
+#[test]
+fn members_are_removed_before_their_pods() {
+    for (nodes, wanted, expected) in [
+        ("1x 2x 3x", "123", "done"),
+        ("1x 2x 3x 4l", "123", "wait: the cluster has no leader"),
+        ("1 2 3 4 5 6l", "123", "remove 6"),
+        ("1 2 3 4 5x", "123", "remove 5"),
+        ("1 2 3 4 5", "234", "remove 5"),
+        ("1 2 3 4", "234", "hand over to 2"),
+        ("1 2 3x 4 5", "123", "wait: node 3 does not respond"),
+        ("1 2 3 4f 5f", "123", "done"),
+        ("1 2 3 4l", "124", "replace 3 by 4"),
+        ("1 2 3", "124", "refuse: only 2 of 3 voters"),
+        ("1 2 3 4 5 6l", "123+6", "refuse: spares would take"),
+        ("1 2 3", "123+9", "refuse: new pods would get the claims"),
+    ] {
+        let step = told(view(nodes).prepare(&layout(wanted), &["9".to_owned()]));
+        assert!(step.starts_with(expected), "{nodes}: {step}");
+    }
+}
+
+#[test]
+fn an_image_that_cannot_read_the_data_is_refused() {
+    let mut view = view("1 2 3");
+    view.found[0].status.as_mut().unwrap().shards[0].feature_level = FEATURE_LEVEL + 1;
+    assert!(told(view.prepare(&layout("123"), &[])).starts_with("refuse: the upgrade"));
+}
