@@ -29,12 +29,16 @@ pub struct TokenSource {
 impl TokenSource {
     /// A file that something else renews, as Kubernetes does for service accounts.
     pub fn file(path: impl Into<PathBuf>) -> Self {
-        let path = path.into();
+        let path: PathBuf = path.into();
+        let name = match path.to_string_lossy() {
+            // Every JSON Web Token begins like this.
+            name if name.contains("eyJ") => "the file's name looks like a token".to_owned(),
+            name => name.into_owned(),
+        };
         Self::new(move || {
             let text = read(&path).map_err(|error| error.to_string());
-            // A long name may be the token itself, given by mistake.
             text.and_then(|text| header(&text))
-                .map_err(|why| format!("{:.80}: {why}", path.to_string_lossy()))
+                .map_err(|why| format!("{name}: {why}"))
         })
     }
 
@@ -77,13 +81,16 @@ fn read(path: &Path) -> std::io::Result<String> {
 
 fn header(text: &str) -> Result<Header, String> {
     let token = text.trim_start_matches('\u{feff}').trim();
-    let is_token =
-        (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_token = (1..=TOKEN_BYTES_MAX).contains(&token.len())
+        && token
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let header = Header::try_from(format!("Bearer {token}"))
         .ok()
         .filter(|_| is_token);
-    let mut header =
-        header.ok_or_else(|| format!("it must be one word of 1 to {TOKEN_BYTES_MAX} ASCII characters"))?;
+    let mut header = header.ok_or_else(|| {
+        format!("it must be 1 to {TOKEN_BYTES_MAX} letters, digits and `-_.`, without quotes")
+    })?;
     header.set_sensitive(true);
     Ok(header)
 }

@@ -81,7 +81,8 @@ pub struct IssuerSection {
     pub issuer: String,
     /// What the claim `aud` must contain. Use one that is only for this cluster.
     pub audience: String,
-    /// The claim that names the caller. `email` counts only with `email_verified`. Default: `sub`.
+    /// The claim that names the caller. `email` counts only with `email_verified`, and is put into
+    /// lower case. Default: `sub`.
     #[serde(default = "default_claim")]
     pub claim: String,
     /// The address of its JSON Web Key Set. It needs `https`, except on loopback.
@@ -92,6 +93,12 @@ pub struct IssuerSection {
     pub ca: Option<PathBuf>,
     /// A file with a bearer token that the issuer's server wants, as that of Kubernetes does.
     pub token_file: Option<PathBuf>,
+}
+
+impl IssuerSection {
+    pub(crate) fn names_by_email(&self) -> bool {
+        self.claim == "email"
+    }
 }
 
 fn default_claim() -> String {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use holdfast_storage::schema;
 use holdfast_types::{
-    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, Role, is_verified_name,
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, FieldViolation, PATTERN,
+    Role, TOKEN_CALLER, is_verified_name,
 };
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
@@ -152,6 +153,43 @@ impl Mutation for v1::UpdateAccessRequest {
     }
 }
 
+/// A caller that gets `none` also loses its roles in single realms, unless the change sets them.
+fn refusing_in_all_realms(rules: &AccessRules, change: &AccessChange) -> AccessChange {
+    let mut change = change.clone();
+    if let AccessChange::Set(new, in_realms) = &mut change {
+        let is_refused = |name: &str| new.get(name).is_some_and(|roles| roles.contains(&Role::None));
+        for (name, realms) in rules.realm_roles.iter().filter(|(name, _)| is_refused(name)) {
+            let given = in_realms.entry(name.clone()).or_default();
+            for realm in realms.keys() {
+                given.entry(realm.clone()).or_default();
+            }
+        }
+    }
+    change
+}
+
+/// Addresses from tokens are put into lower case. A rule with capitals would refuse no caller.
+fn require_lower_case_emails(node: &Node, change: &AccessChange) -> Result<(), Problem> {
+    let (AccessChange::Set(new, _), Some(tls)) = (change, &node.config.tls) else {
+        return Ok(());
+    };
+    let is_email = |name: &str| {
+        let name = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
+        let issuer = name.and_then(|name| name.split(':').next());
+        tls.issuers
+            .iter()
+            .any(|one| one.names_by_email() && issuer == Some(&one.name))
+    };
+    for (name, roles) in new {
+        let lower = name.to_ascii_lowercase();
+        if !roles.is_empty() && *name != lower && is_email(name) {
+            let why = format!("must have addresses in lower case, as in {lower:?}");
+            return Err(Problem::invalid(vec![FieldViolation::new("rules", why)]));
+        }
+    }
+    Ok(())
+}
+
 /// The rules after a change, unless it could lock out the last operator.
 fn changed(
     node: &Node,
@@ -165,7 +203,8 @@ fn changed(
                    with a certificate, to nodes with tls.ca";
         return Err(Problem::new(Reason::OperatorNeeded, why).fact("caller", name));
     }
-    rules.changed(change, name).map_err(|refusal| match refusal {
+    require_lower_case_emails(node, change)?;
+    rules.changed(&refusing_in_all_realms(rules, change), name).map_err(|refusal| match refusal {
         AccessRefusal::CallerNoOperator => {
             let why = format!(
                 "{name:?} must still be an operator afterwards, so that a mistake cannot lock out the last one. Give it \

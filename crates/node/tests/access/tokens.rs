@@ -200,6 +200,32 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn none_refuses_a_person_in_every_realm_and_spelling() {
+    let (issuer, world) = Issuer::with_cluster().await;
+    let rules: [(&str, &[v1::Role]); 2] = [("ops", &[Operator]), ("match:token:people:*", &[Reader])];
+    let in_realm = v1::UpdateAccessRequest {
+        etag: world.set("ops", &rules).await.unwrap().etag,
+        realm_rules: vec![v1::RealmRule {
+            caller: "token:people:ann@shop.example".into(),
+            realm: "realms/default".into(),
+            roles: vec![Reader.into()],
+        }],
+        ..Default::default()
+    };
+    world.access(1, "ops").update_access(in_realm).await.unwrap();
+    let ann = issuer.token(json!({ "aud": "console", "email": "Ann@shop.example", "email_verified": true }));
+    let channel = world.without_certificate(1);
+    world.until_read_is("ok", &channel, &ann).await;
+    let refuse = async |name: &str| world.set("ops", &[(name, &[v1::Role::None])]).await;
+    assert_eq!(
+        refuse("token:people:Ann@shop").await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
+    refuse("token:people:ann@shop").await.unwrap();
+    assert_eq!(world.read_with(&channel, &ann).await, "ROLE_MISSING");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_certificate() {
     let (issuer, world) = Issuer::with_cluster().await;
     world.give_roles_to_tokens().await;

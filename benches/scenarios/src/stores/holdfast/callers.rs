@@ -38,6 +38,8 @@ pub(super) fn settings(site: &Site) -> Result<String> {
 }
 
 pub(super) fn give_roles(site: &Site) -> Result<()> {
+    // This waits until the founding is complete.
+    run(site, "account list")?;
     run(site, "access set bench=operator token:bench:load=operator *=")
 }
 

@@ -5,6 +5,7 @@
 //! client, which a failed handshake cannot.
 
 use holdfast_types::Millis;
+use holdfast_wire::convert::access::CALLER_BYTES_MAX;
 use holdfast_wire::convert::time;
 use holdfast_wire::status::{Problem, Reason};
 
@@ -19,6 +20,16 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
         return Ok(());
     };
     let rules = rules::enforced(shard)?;
+    // A pattern could give it roles, and no rule could take them away again.
+    if call.caller.as_str().len() > CALLER_BYTES_MAX
+        && rules
+            .as_ref()
+            .is_some_and(|rules| rules.value.patterns().next().is_some())
+    {
+        let why =
+            format!("while there are patterns, a name with more than {CALLER_BYTES_MAX} bytes has no role");
+        return Err(Failure::new(Reason::RoleMissing, why));
+    }
     let revoked = rules.and_then(|rules| rules.value.revoked.get(&certificate.serial).copied());
     let (name, now) = (call.caller.as_str(), shard.node.clock.now());
     match refusal(name, certificate, revoked, now) {

@@ -72,13 +72,17 @@ impl Claims {
                 format!("needs 1 to {bytes_max} bytes of printable text in the claim `{claim}`"),
             ));
         }
-        // At many issuers, people can enter any address.
-        if claim == "email" && self.0["email_verified"] != true {
+        if !issuer.names_by_email() {
+            return Ok(Caller::new(caller));
+        }
+        // At many issuers, people can enter any address. Some issuers write the flag as text.
+        let verified = &self.0["email_verified"];
+        if *verified != true && *verified != "true" {
             return Err(invalid(
                 "claim",
                 "needs the claim `email_verified` with the value true",
             ));
         }
-        Ok(Caller::new(caller))
+        Ok(Caller::new(caller.to_ascii_lowercase()))
     }
 }
