@@ -47,7 +47,6 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
   private volatile boolean hasOwnPasswords;
-  private volatile boolean hasOwnProviderBean;
 
   CheckedProviders(
       Supplier<PasswordLogins> logins,
@@ -67,11 +66,6 @@ final class CheckedProviders implements BeanPostProcessor {
     return hasOwnPasswords;
   }
 
-  /** Whether a list of all provider beans has one of the application that checks passwords. */
-  boolean hasOwnProviderBean() {
-    return hasOwnProviderBean;
-  }
-
   /** Spring's plain provider stays unchecked only if its users are in memory. */
   private static boolean checksOwnPasswords(AuthenticationProvider one) {
     return !(one instanceof OwnUsersFirst || one instanceof ManagerBeanFirst)
@@ -84,20 +78,7 @@ final class CheckedProviders implements BeanPostProcessor {
     if (leadsToProviders(bean)) {
       replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     }
-    if (!(bean instanceof AuthenticationProvider provider) || bean instanceof PasswordLogins) {
-      return bean;
-    }
-    AuthenticationProvider checked = checked(provider);
-    noteProviderBean(checked);
-    return checked;
-  }
-
-  private synchronized void noteProviderBean(AuthenticationProvider provider) {
-    if (!hasOwnProviderBean) {
-      // The starter's provider steps aside during the question, so its wrappers do not count.
-      hasOwnProviderBean = true;
-      hasOwnProviderBean = checksOwnPasswords(provider);
-    }
+    return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
   }
 
   private static boolean leadsToProviders(Object part) {
@@ -128,8 +109,8 @@ final class CheckedProviders implements BeanPostProcessor {
       providers.replaceAll(one -> CheckedTokens.ifNeeded(checked(one), logins, owners));
       providers.replaceAll(
           one ->
-              one instanceof PasswordLogins accounts
-                  ? behind(tablesOf(providers, field(manager, "parent")), accounts)
+              one instanceof AccountsProvider accounts
+                  ? behind(withInherited(providers, field(manager, "parent")), accounts)
                   : one);
       if (providers.stream().anyMatch(CheckedProviders::checksOwnPasswords)) {
         hasOwnPasswords = true;
@@ -150,23 +131,36 @@ final class CheckedProviders implements BeanPostProcessor {
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
   }
 
-  /** A manager may have the starter's provider only because it was made of all provider beans. */
-  private OwnUsersFirst behind(List<CheckedDaoProvider> tables, PasswordLogins accounts) {
-    return new OwnUsersFirst(
-        accounts,
-        tables,
-        () -> accounts.admitsOtherAccounts() || tables.isEmpty() && !hasOwnPasswords);
+  /** Lets the application's tables and providers decide first, whatever their order. */
+  private OwnUsersFirst behind(List<AuthenticationProvider> all, AccountsProvider accounts) {
+    List<CheckedDaoProvider> tables = tablesOf(all);
+    boolean isAsked = accounts.logins().admitsOtherAccounts();
+    List<AuthenticationProvider> later =
+        all.stream()
+            .distinct()
+            .dropWhile(one -> !one.equals(accounts))
+            .skip(1)
+            .filter(one -> !(one instanceof OwnUsersFirst || one instanceof CheckedDaoProvider))
+            .toList();
+    return isAsked
+        ? new OwnUsersFirst(accounts.logins(), tables, () -> true, later)
+        : new OwnUsersFirst(accounts.logins(), tables, () -> tables.isEmpty() && !hasOwnPasswords);
   }
 
-  private List<CheckedDaoProvider> tablesOf(List<AuthenticationProvider> own, Object parent) {
+  private List<AuthenticationProvider> withInherited(
+      List<AuthenticationProvider> own, Object parent) {
     Set<Object> parents = new LinkedHashSet<>();
     replaceIn(parent, parents);
     Stream<AuthenticationProvider> inherited =
         parents.stream()
             .filter(ProviderManager.class::isInstance)
             .flatMap(one -> ((ProviderManager) one).getProviders().stream());
+    return Stream.concat(own.stream(), inherited).toList();
+  }
+
+  private static List<CheckedDaoProvider> tablesOf(List<AuthenticationProvider> providers) {
     List<CheckedDaoProvider> tables = new ArrayList<>();
-    for (AuthenticationProvider provider : Stream.concat(own.stream(), inherited).toList()) {
+    for (AuthenticationProvider provider : providers) {
       if (provider instanceof CheckedDaoProvider table) {
         tables.add(table);
       } else if (provider instanceof OwnUsersFirst first) {

@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.HoldfastException;
+import io.grpc.Status.Code;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -24,9 +25,11 @@ final class CurrentRequest {
     return Objects.requireNonNullElseGet(OF_THREAD.get(), CurrentRequest::new);
   }
 
+  /** A missing or expired token counts, because its renewal ends that. A missing role does not. */
   static boolean isOutage(Throwable failure) {
     return failure instanceof HoldfastException.Unavailable
-        || failure instanceof HoldfastException.OutcomeUnknown;
+        || failure instanceof HoldfastException.OutcomeUnknown
+        || failure instanceof HoldfastException denied && denied.code() == Code.UNAUTHENTICATED;
   }
 
   boolean hasMetOutage() {

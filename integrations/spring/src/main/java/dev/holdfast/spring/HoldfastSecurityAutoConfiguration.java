@@ -31,18 +31,26 @@ public class HoldfastSecurityAutoConfiguration {
   }
 
   @Bean
-  PasswordLogins holdfastAuthenticationProvider(
+  PasswordLogins holdfastPasswordLogins(
       Holdfast holdfast,
       AccountAuthorities authorities,
       HoldfastProperties properties,
-      CheckedProviders providers,
       ObjectProvider<CompromisedPasswordChecker> checkers) {
     return new PasswordLogins(
         holdfast,
         authorities,
         properties.security(),
-        providers::hasOwnProviderBean,
         checkers.orderedStream().toArray(CompromisedPasswordChecker[]::new));
+  }
+
+  @Bean(ProviderOnRequest.NAME)
+  AccountsProvider holdfastAuthenticationProvider(PasswordLogins logins) {
+    return new AccountsProvider(logins);
+  }
+
+  @Bean
+  static ProviderOnRequest holdfastProviderOnRequest() {
+    return new ProviderOnRequest();
   }
 
   @Bean

@@ -4,6 +4,7 @@ import java.util.function.Supplier;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderNotFoundException;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
 
 /**
@@ -18,22 +19,26 @@ record ManagerBeanFirst(Supplier<AuthenticationManager> bean, AuthenticationProv
 
   @Override
   public boolean supports(Class<?> request) {
-    return otherwise.supports(request);
+    return request == UsernamePasswordAuthenticationToken.class || otherwise.supports(request);
   }
 
   @Override
   public Authentication authenticate(Authentication request) {
     AuthenticationManager own = IS_ASKING.get() ? null : bean.get();
     if (own == null) {
-      return otherwise.authenticate(request);
+      return withoutBean(request);
     }
     IS_ASKING.set(true);
     try {
       return own.authenticate(request);
     } catch (ProviderNotFoundException notForPasswords) {
-      return otherwise.authenticate(request);
+      return withoutBean(request);
     } finally {
       IS_ASKING.remove();
     }
+  }
+
+  private Authentication withoutBean(Authentication request) {
+    return otherwise.supports(request.getClass()) ? otherwise.authenticate(request) : null;
   }
 }

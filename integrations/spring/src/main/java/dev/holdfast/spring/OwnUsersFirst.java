@@ -15,6 +15,7 @@ import java.util.stream.Stream;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
+import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.GrantedAuthority;
@@ -32,13 +33,22 @@ import org.springframework.security.core.userdetails.UserDetails;
  * @param tables those of this manager and its parents. Those of a child call {@link #noteRefusal}
  * @param admitsOthers whether an account may log in that no table knows. That is so if the
  *     application has asked for it, or checks no passwords of its own
+ * @param later the application's providers that Spring would skip once this one has admitted
  */
 record OwnUsersFirst(
-    PasswordLogins logins, List<CheckedDaoProvider> tables, BooleanSupplier admitsOthers)
+    PasswordLogins logins,
+    List<CheckedDaoProvider> tables,
+    BooleanSupplier admitsOthers,
+    List<AuthenticationProvider> later)
     implements AuthenticationProvider {
   private record Refusals(WeakReference<Authentication> request, List<CheckedDaoProvider> tables) {}
 
   private static final ThreadLocal<Refusals> LATEST = new ThreadLocal<>();
+
+  OwnUsersFirst(
+      PasswordLogins logins, List<CheckedDaoProvider> tables, BooleanSupplier admitsOthers) {
+    this(logins, tables, admitsOthers, List.of());
+  }
 
   /** Several filter chains share one parent manager, and must not get each other's users. */
   static void noteRefusal(CheckedDaoProvider table, Authentication request) {
@@ -60,7 +70,7 @@ record OwnUsersFirst(
       }
     }
     if (all.isEmpty()) {
-      return admitsOthers.getAsBoolean() ? logins.authenticate(request) : null;
+      return admitsOthers.getAsBoolean() ? askLater(request, logins.authenticate(request)) : null;
     }
     long startNs = System.nanoTime();
     LoginRecord account = logins.find(request.getName()).orElse(null);
@@ -80,7 +90,17 @@ record OwnUsersFirst(
     if (isRefused) {
       throw logins.refusal(startNs);
     }
-    return asAccount(request, account, all, startNs);
+    return askLater(request, asAccount(request, account, all, startNs));
+  }
+
+  /** Answers as if they had come first. After a refusal Spring asks them, so each is asked once. */
+  private Authentication askLater(Authentication request, Authentication login) {
+    if (later.isEmpty()) {
+      return login;
+    }
+    var manager = new ProviderManager(later, refused -> login);
+    manager.setEraseCredentialsAfterAuthentication(false);
+    return manager.authenticate(request);
   }
 
   private Authentication asAccount(
@@ -155,7 +175,7 @@ record OwnUsersFirst(
     return copy;
   }
 
-  private static Stream<CheckedDaoProvider> refusersOf(Authentication request) {
+  static Stream<CheckedDaoProvider> refusersOf(Authentication request) {
     return Stream.ofNullable(LATEST.get())
         .filter(latest -> latest.request().get() == request)
         .flatMap(latest -> latest.tables().stream());

@@ -16,8 +16,9 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
-import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
+import org.springframework.context.MessageSource;
+import org.springframework.context.MessageSourceAware;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
@@ -26,14 +27,13 @@ import org.springframework.security.authentication.password.CompromisedPasswordC
 import org.springframework.security.authentication.password.CompromisedPasswordException;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.context.SecurityContextHolder;
-import org.springframework.security.core.userdetails.UserCache;
 import org.springframework.security.core.userdetails.UserDetails;
 
 /**
  * Checks a password in the steps that docs/logins.md describes. Every refusal looks the same to the
- * person. The base class makes the result, which differs between Spring Security 6 and 7.
+ * person. This bean is no provider, so that no list of provider beans has it.
  */
-final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
+final class PasswordLogins implements MessageSourceAware {
   private static final System.Logger LOG = System.getLogger(PasswordLogins.class.getName());
 
   /** The reasons that mean a change of the account during the check. */
@@ -43,7 +43,7 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
   private final Holdfast holdfast;
   private final AccountAuthorities authorities;
   private final HoldfastProperties.Security settings;
-  private final BooleanSupplier hasOwnProviderBean;
+  private final Results results = new Results();
   private final List<CompromisedPasswordChecker> checkers;
 
   /** The request whose wrong password this thread has recorded last. */
@@ -53,12 +53,10 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
       Holdfast holdfast,
       AccountAuthorities authorities,
       HoldfastProperties.Security settings,
-      BooleanSupplier hasOwnProviderBean,
       CompromisedPasswordChecker... checkers) {
     this.holdfast = holdfast;
     this.authorities = authorities;
     this.settings = settings;
-    this.hasOwnProviderBean = hasOwnProviderBean;
     this.checkers = List.of(checkers);
   }
 
@@ -66,15 +64,13 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     return settings.otherAccounts();
   }
 
-  /** This covers the managers that {@link CheckedProviders} cannot find, as in a controller. */
   @Override
-  public boolean supports(Class<?> request) {
-    return super.supports(request) && (admitsOtherAccounts() || !hasOwnProviderBean.getAsBoolean());
+  public void setMessageSource(MessageSource source) {
+    results.setMessageSource(source);
   }
 
-  @Override
-  protected UserDetails retrieveUser(String typed, UsernamePasswordAuthenticationToken request) {
-    return decide(() -> logIn(typed, request));
+  Authentication authenticate(Authentication request) {
+    return results.authenticate(request);
   }
 
   /**
@@ -162,17 +158,6 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
       }
     }
     throw refusal(startNs);
-  }
-
-  @Override
-  protected void additionalAuthenticationChecks(
-      UserDetails user, UsernamePasswordAuthenticationToken request) {
-    // retrieveUser has checked the password.
-  }
-
-  @Override
-  public void setUserCache(UserCache cache) {
-    throw new UnsupportedOperationException("a cached user would skip the check of the password");
   }
 
   private Optional<LoginRecord> byTyped(String typed) {
@@ -346,8 +331,26 @@ final class PasswordLogins extends AbstractUserDetailsAuthenticationProvider {
     } catch (InterruptedException stopping) {
       Thread.currentThread().interrupt();
     }
-    return new BadCredentialsException(
-        messages.getMessage(
-            "AbstractUserDetailsAuthenticationProvider.badCredentials", "Bad credentials"));
+    return results.refusal();
+  }
+
+  /** The base class makes the result, which differs between Spring Security 6 and 7. */
+  private final class Results extends AbstractUserDetailsAuthenticationProvider {
+    @Override
+    protected UserDetails retrieveUser(String typed, UsernamePasswordAuthenticationToken request) {
+      return decide(() -> logIn(typed, request));
+    }
+
+    @Override
+    protected void additionalAuthenticationChecks(
+        UserDetails user, UsernamePasswordAuthenticationToken request) {
+      // retrieveUser has checked the password.
+    }
+
+    BadCredentialsException refusal() {
+      return new BadCredentialsException(
+          messages.getMessage(
+              "AbstractUserDetailsAuthenticationProvider.badCredentials", "Bad credentials"));
+    }
   }
 }

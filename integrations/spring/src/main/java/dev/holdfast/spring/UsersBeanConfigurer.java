@@ -8,7 +8,6 @@ import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
-import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.config.annotation.authentication.builders.AuthenticationManagerBuilder;
@@ -20,8 +19,8 @@ import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 
 /**
  * Uses the application's only provider bean, or its {@code UserDetailsService} bean, wherever
- * Spring would without the starter. Spring decides by the number of provider beans, and the starter
- * adds one. So this runs just before Spring's configurers.
+ * Spring would without the starter. It adds the accounts where no own users or checks stand against
+ * that, so it runs just before Spring's configurers.
  */
 @Order(Ordered.LOWEST_PRECEDENCE - 5_200)
 final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
@@ -47,7 +46,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
 
   private List<AuthenticationProvider> providers(AuthenticationManagerBuilder global) {
     List<String> own = new ArrayList<>(namesOf(AuthenticationProvider.class));
-    own.removeAll(namesOf(PasswordLogins.class));
+    own.remove(ProviderOnRequest.NAME);
     List<String> users = namesOf(UserDetailsService.class);
     Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
@@ -55,9 +54,6 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     var accounts = new OwnUsersFirst(logins, List.of(), () -> !all.hasOwnPasswords());
     if (own.size() == 1) {
       var only = beans.getBean(own.get(0), AuthenticationProvider.class);
-      if (!only.supports(UsernamePasswordAuthenticationToken.class)) {
-        return List.of();
-      }
       if (users.isEmpty() && only.getClass() == DaoAuthenticationProvider.class) {
         // It is still unchecked, so its users are in memory.
         return List.of(only, accounts);

@@ -16,6 +16,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 import javax.sql.DataSource;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
@@ -43,6 +44,8 @@ import org.springframework.web.bind.annotation.RestController;
 @EnableAutoConfiguration
 @Import(Library.Pages.class)
 class Library {
+  private static final String READERS = "holdfastAuthenticationProvider";
+
   interface PasswordChange {
     void change(HttpServletRequest request, String old, String next);
   }
@@ -60,7 +63,7 @@ class Library {
           User.withUsername("ada@example.com").password(WithNode.BCRYPT).roles("USER").build());
     }
 
-    @Bean
+    @Bean(READERS)
     AuthenticationProvider readers() {
       return new DaoAuthenticationProvider(users);
     }
@@ -86,8 +89,10 @@ class Library {
   }
 
   @Bean
-  AuthenticationManager manager(List<AuthenticationProvider> all) {
-    return new ProviderManager(all);
+  AuthenticationManager manager(
+      @Qualifier("staff") AuthenticationProvider staff,
+      @Qualifier(READERS) AuthenticationProvider readers) {
+    return new ProviderManager(staff, readers);
   }
 
   @Bean

@@ -71,7 +71,7 @@ class OwnBeansTest extends WithNode {
 
   /** The ways in which Spring comes to check the hashes of a {@code UserDetailsService}. */
   enum Setup {
-    BESIDE_A_PROVIDER_BEAN,
+    BESIDE_PROVIDER_BEANS,
     IN_THE_CHAIN,
     PROVIDER_BEAN_IN_THE_CHAIN,
     MANAGER_BEAN,
@@ -138,7 +138,12 @@ class OwnBeansTest extends WithNode {
     UserDetailsService users = this::details;
     var dao = new DaoAuthenticationProvider(users);
     switch (setup) {
-      case BESIDE_A_PROVIDER_BEAN -> start(chain -> {}, users, new TestingAuthenticationProvider());
+      case BESIDE_PROVIDER_BEANS ->
+          start(
+              chain -> {},
+              users,
+              new TestingAuthenticationProvider(),
+              new TestingAuthenticationProvider() {});
       case IN_THE_CHAIN -> start(chain -> chain.userDetailsService(users));
       case PROVIDER_BEAN_IN_THE_CHAIN -> start(chain -> chain.authenticationProvider(dao), dao);
       case MANAGER_BEAN ->
@@ -464,7 +469,9 @@ class OwnBeansTest extends WithNode {
 
   private static void addStarter(HttpSecurity chain) {
     chain.authenticationProvider(
-        chain.getSharedObject(ApplicationContext.class).getBean(PasswordLogins.class));
+        chain
+            .getSharedObject(ApplicationContext.class)
+            .getBean("holdfastAuthenticationProvider", AuthenticationProvider.class));
   }
 
   private void revokePassword(String id) {

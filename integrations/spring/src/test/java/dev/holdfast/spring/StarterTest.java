@@ -7,17 +7,24 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
 import dev.holdfast.junit.TestNode;
 import io.micrometer.tracing.Tracer;
 import io.micrometer.tracing.test.simple.SimpleCurrentTraceContext;
 import io.micrometer.tracing.test.simple.SimpleTracer;
+import jakarta.servlet.FilterChain;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.nio.file.Files;
+import java.security.KeyStore;
 import java.time.Duration;
+import java.util.Base64;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicInteger;
+import javax.net.ssl.TrustManagerFactory;
+import javax.net.ssl.X509TrustManager;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -85,6 +92,34 @@ class StarterTest extends WithNode {
     application()
         .withBean(TokenSupplier.class, () -> () -> "a.b.c")
         .run(context -> assertThat(context).getFailure().hasStackTraceContaining("needs TLS"));
+  }
+
+  @Test
+  void aMissingTokenIsAnOutage() throws Exception {
+    // A token needs TLS. Any authority will do, because no call leaves the client.
+    var trust = TrustManagerFactory.getInstance("PKIX");
+    trust.init((KeyStore) null);
+    var any = ((X509TrustManager) trust.getTrustManagers()[0]).getAcceptedIssuers()[0];
+    String pem =
+        "-----BEGIN CERTIFICATE-----\n%s\n-----END CERTIFICATE-----\n"
+            .formatted(Base64.getMimeEncoder().encodeToString(any.getEncoded()));
+    var response = new MockHttpServletResponse();
+    application()
+        .withPropertyValues(
+            "holdfast.session.enabled=false",
+            "holdfast.timeout=5s",
+            "holdfast.tls-ca=" + Files.writeString(directory.resolve("ca.pem"), pem))
+        .withBean(TokenSupplier.class, () -> () -> "")
+        .run(
+            context -> {
+              var accounts = context.getBean(Holdfast.class).accounts();
+              FilterChain page =
+                  (in, out) -> {
+                    throw assertThrows(HoldfastException.Denied.class, () -> accounts.get("ada"));
+                  };
+              new OutageFilter().doFilter(new MockHttpServletRequest(), response, page);
+            });
+    assertEquals(503, response.getStatus());
   }
 
   @Test

@@ -69,9 +69,9 @@ abstract class WithNode {
         .authenticate(request(id, password));
   }
 
-  PasswordLogins provider(AccountAuthorities authorities, Duration failureTime) {
+  AccountsProvider provider(AccountAuthorities authorities, Duration failureTime) {
     var settings = new HoldfastProperties.Security(true, failureTime);
-    return new PasswordLogins(holdfast, authorities, settings, () -> false);
+    return new AccountsProvider(new PasswordLogins(holdfast, authorities, settings));
   }
 
   static Authentication request(String id, String password) {

@@ -1,0 +1,24 @@
+package dev.holdfast.spring;
+
+import java.util.List;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.Authentication;
+
+/**
+ * The provider that an application can get. Even in a manager that {@link CheckedProviders} cannot
+ * find, it respects the tables that have refused the request.
+ */
+record AccountsProvider(PasswordLogins logins) implements AuthenticationProvider {
+  @Override
+  public boolean supports(Class<?> request) {
+    return UsernamePasswordAuthenticationToken.class.isAssignableFrom(request);
+  }
+
+  @Override
+  public Authentication authenticate(Authentication request) {
+    boolean admitsOthers =
+        logins.admitsOtherAccounts() || OwnUsersFirst.refusersOf(request).findAny().isEmpty();
+    return new OwnUsersFirst(logins, List.of(), () -> admitsOthers).authenticate(request);
+  }
+}

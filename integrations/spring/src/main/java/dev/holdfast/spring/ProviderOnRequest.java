@@ -1,0 +1,100 @@
+package dev.holdfast.spring;
+
+import java.lang.System.Logger.Level;
+import java.util.List;
+import java.util.stream.Stream;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.BeanFactoryUtils;
+import org.springframework.beans.factory.FactoryBean;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.DependencyDescriptor;
+import org.springframework.beans.factory.support.DefaultListableBeanFactory;
+import org.springframework.beans.factory.support.RootBeanDefinition;
+import org.springframework.context.annotation.ContextAnnotationAutowireCandidateResolver;
+import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Hides the starter's provider from every search by type, once the application has login beans of
+ * its own. A manager asks provider after provider until one admits, so in a list of all provider
+ * beans the starter's would overrule the application's refusals.
+ */
+final class ProviderOnRequest implements BeanFactoryPostProcessor {
+  static final String NAME = "holdfastAuthenticationProvider";
+
+  private static final System.Logger LOG = System.getLogger(ProviderOnRequest.class.getName());
+
+  @Override
+  public void postProcessBeanFactory(ConfigurableListableBeanFactory factory) {
+    List<String> own =
+        Stream.of(
+                AuthenticationProvider.class, AuthenticationManager.class, UserDetailsService.class)
+            .flatMap(type -> ownBeans(factory, type))
+            .toList();
+    if (own.isEmpty()) {
+      return;
+    }
+    LOG.log(Level.INFO, "beside " + own + ", lists of beans lack " + NAME + ": ask for it by name");
+    var beans = (DefaultListableBeanFactory) factory;
+    beans.removeBeanDefinition(NAME);
+    beans.registerBeanDefinition(NAME, new RootBeanDefinition(Untyped.class));
+    var resolver = beans.getAutowireCandidateResolver();
+    if (resolver.getClass() == ContextAnnotationAutowireCandidateResolver.class) {
+      var extended = new SingleInjection();
+      // The application may have registered qualifiers of its own.
+      ReflectionUtils.shallowCopyFieldState(resolver, extended);
+      beans.setAutowireCandidateResolver(extended);
+    } else {
+      LOG.log(Level.WARNING, "with " + resolver + ", only @Resource and getBean find " + NAME);
+    }
+  }
+
+  private static Stream<String> ownBeans(ListableBeanFactory beans, Class<?> type) {
+    return Stream.of(BeanFactoryUtils.beanNamesForTypeIncludingAncestors(beans, type, true, false))
+        .filter(name -> !name.equals(NAME));
+  }
+
+  /**
+   * Unlike {@code defaultCandidate = false}, this also hides from {@code getBeansOfType}. Spring
+   * makes it early to ask for its type, so it must not need other beans yet.
+   */
+  record Untyped(BeanFactory beans) implements FactoryBean<Object> {
+    @Override
+    public Object getObject() {
+      return new AccountsProvider(beans.getBean(PasswordLogins.class));
+    }
+
+    @Override
+    public Class<?> getObjectType() {
+      return null;
+    }
+  }
+
+  /** Serves a field or parameter for one provider that names the starter's, or can get no other. */
+  private static final class SingleInjection extends ContextAnnotationAutowireCandidateResolver {
+    @Override
+    public Object getSuggestedValue(DependencyDescriptor point) {
+      Object value = super.getSuggestedValue(point);
+      return value == null && asksForIt(point) ? getBeanFactory().getBean(NAME) : value;
+    }
+
+    private boolean asksForIt(DependencyDescriptor point) {
+      if (point.getDeclaredType() != AuthenticationProvider.class) {
+        return false;
+      }
+      if (hasQualifier(point)) {
+        return NAME.equals(getSuggestedName(point));
+      }
+      var beans = (ConfigurableListableBeanFactory) getBeanFactory();
+      String wanted = point.getDependencyName();
+      // A wrapper is a provider bean too, but does not mean itself.
+      return NAME.equals(wanted)
+          || ownBeans(beans, AuthenticationProvider.class)
+              .allMatch(name -> !name.equals(wanted) && beans.isCurrentlyInCreation(name));
+    }
+  }
+}

@@ -1,0 +1,168 @@
+package dev.holdfast.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.util.List;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.annotation.Qualifier;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.authentication.DisabledException;
+import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.userdetails.User;
+import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+
+/** The starter's provider reaches an application's own managers only if it asks for that. */
+class ProviderOnRequestTest extends WithNode {
+  private static final String NAME = "holdfastAuthenticationProvider";
+  private static final UserDetailsService DISABLED_ADA =
+      new InMemoryUserDetailsManager(
+              User.withUsername("ada@example.com").password(BCRYPT).disabled(true).build())
+          ::loadUserByUsername;
+
+  record Controller(
+      List<AuthenticationProvider> list,
+      ObjectProvider<AuthenticationProvider> lazy,
+      @Qualifier(NAME) AuthenticationProvider holdfast) {}
+
+  record Veto(AuthenticationProvider inner) implements AuthenticationProvider {
+    @Override
+    public boolean supports(Class<?> request) {
+      return inner.supports(request);
+    }
+
+    @Override
+    public Authentication authenticate(Authentication request) {
+      if (request.getName().startsWith("bob")) {
+        throw new BadCredentialsException("vetoed");
+      }
+      return inner.authenticate(request);
+    }
+  }
+
+  static class OwnManager {
+    @Bean
+    ProviderManager manager(AuthenticationProvider provider) {
+      return new ProviderManager(provider);
+    }
+  }
+
+  @Test
+  void aProviderOfAnotherTokenStaysAlone() {
+    var own =
+        new DaoAuthenticationProvider(DISABLED_ADA) {
+          @Override
+          public boolean supports(Class<?> request) {
+            return super.supports(request) && request != UsernamePasswordAuthenticationToken.class;
+          }
+        };
+    application()
+        .withBean(AuthenticationProvider.class, () -> own)
+        .run(context -> assertEquals(List.of(own), all(context)));
+  }
+
+  @Test
+  void aWrapperWorksAndItsVetoStands() {
+    person("bob", BCRYPT);
+    application()
+        .withBean(Veto.class)
+        .run(
+            context -> {
+              var manager = new ProviderManager(all(context));
+              assertEquals("ada", nameAfter(manager, "ada"));
+              assertThrows(BadCredentialsException.class, () -> nameAfter(manager, "bob"));
+            });
+  }
+
+  @Test
+  void aServiceBeanEmptiesTheList() {
+    application()
+        .withBean(UserDetailsService.class, () -> DISABLED_ADA)
+        .run(context -> assertThat(all(context)).isEmpty());
+  }
+
+  @Test
+  void aManagerBeanStillGetsTheOnlyProvider() {
+    application()
+        .withUserConfiguration(OwnManager.class)
+        .run(
+            context -> {
+              assertThat(all(context)).isEmpty();
+              assertEquals("ada", nameAfter(context.getBean(ProviderManager.class), "ada"));
+            });
+  }
+
+  @Test
+  void otherAccountsAreNotThoseThatATableRefuses() {
+    person("bob", BCRYPT);
+    holdfast.accounts().update("ada", draft -> draft.username("countess"));
+    var alias = UsernamePasswordAuthenticationToken.unauthenticated("countess", PASSWORD);
+    application()
+        .withPropertyValues("holdfast.security.other-accounts=true")
+        .withBean(AuthenticationProvider.class, () -> new DaoAuthenticationProvider(DISABLED_ADA))
+        .run(
+            context -> {
+              assertThat(all(context)).hasSize(1);
+              var manager = new ProviderManager(all(context).get(0), named(context));
+              assertThrows(DisabledException.class, () -> manager.authenticate(alias));
+              assertEquals("bob", nameAfter(manager, "bob"));
+            });
+  }
+
+  @Test
+  void otherAccountsAreNotThoseThatALaterProviderHasDisabled() {
+    person("bob", BCRYPT);
+    var parent = new ProviderManager(new DaoAuthenticationProvider(DISABLED_ADA) {});
+    application()
+        .withPropertyValues("holdfast.security.other-accounts=true")
+        .run(
+            context -> {
+              var manager = new ProviderManager(List.of(named(context)), parent);
+              // HttpSecurity does this with the manager of a chain.
+              context.getAutowireCapableBeanFactory().initializeBean(manager, "chain");
+              assertThrows(DisabledException.class, () -> nameAfter(manager, "ada"));
+              assertEquals("bob", nameAfter(manager, "bob"));
+            });
+  }
+
+  private static String nameAfter(ProviderManager manager, String id) {
+    return manager.authenticate(request(id, PASSWORD)).getName();
+  }
+
+  private static AuthenticationProvider named(ApplicationContext beans) {
+    return beans.getBean(Controller.class).holdfast();
+  }
+
+  /** Every way to list the provider beans must give the same. */
+  private static List<AuthenticationProvider> all(ApplicationContext beans) {
+    var all = beans.getBean(Controller.class).list();
+    assertEquals(all, beans.getBean(Controller.class).lazy().stream().toList());
+    assertEquals(all, beans.getBeanProvider(AuthenticationProvider.class).stream().toList());
+    assertEquals(all, List.copyOf(beans.getBeansOfType(AuthenticationProvider.class).values()));
+    return all;
+  }
+
+  private ApplicationContextRunner application() {
+    return new ApplicationContextRunner()
+        .withConfiguration(
+            AutoConfigurations.of(
+                HoldfastAutoConfiguration.class, HoldfastSecurityAutoConfiguration.class))
+        .withBean(Controller.class)
+        .withPropertyValues(
+            "holdfast.endpoints=" + node.endpoint(),
+            "holdfast.realm=" + realm(),
+            "holdfast.timeout=1m",
+            "holdfast.security.failure-time=0s");
+  }
+}
