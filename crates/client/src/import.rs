@@ -329,12 +329,8 @@ impl Import {
     async fn open(&mut self) -> Result<Option<ImportEvent>, ClientError> {
         let shared = self.client.shared.clone();
         let target = shared.accounts.pick();
-        shared
-            .accounts
-            .parties()
-            .token
-            .iter()
-            .for_each(TokenSource::forget);
+        let parties = shared.accounts.parties();
+        parties.token.iter().for_each(TokenSource::forget);
         let (items, queue) = mpsc::channel(self.options.window + 1);
         let _ = items.try_send(self.first_message());
         let outgoing = futures::stream::unfold(queue, |mut queue| async move {
@@ -342,16 +338,12 @@ impl Import {
             Some((message, queue))
         });
         let mut request = Request::new(outgoing);
-        annotate(
-            request.metadata_mut(),
-            shared.accounts.parties(),
-            &fresh_traceparent(),
-        )?;
+        annotate(request.metadata_mut(), parties, &fresh_traceparent())?;
         leave_sampling_to_node(request.metadata_mut());
         let opening = async {
             let mut service = account_service(target.channel);
             let response = service.import_accounts(request).await;
-            shared.accounts.parties().hear(&response);
+            parties.hear(&response);
             let response = response?;
             let leader = text(response.metadata(), LEADER_HINT).map(str::to_owned);
             let mut results = response.into_inner();

@@ -427,11 +427,8 @@ fn code_of(reason: Reason) -> Code {
         Reason::DeadlineExceeded => Code::DeadlineExceeded,
         Reason::CursorExpired => Code::OutOfRange,
         Reason::WrongCluster | Reason::RoleMissing | Reason::CallerStopped => Code::PermissionDenied,
-        Reason::CertificateRevoked
-        | Reason::CertificateExpired
-        | Reason::TokenInvalid
-        | Reason::TokenExpired
-        | Reason::IdentityNeeded => Code::Unauthenticated,
+        Reason::CertificateRevoked | Reason::CertificateExpired => Code::Unauthenticated,
+        Reason::TokenInvalid | Reason::TokenExpired | Reason::IdentityNeeded => Code::Unauthenticated,
         Reason::Unimplemented => Code::Unimplemented,
         Reason::Internal | Reason::Unspecified => Code::Internal,
     }

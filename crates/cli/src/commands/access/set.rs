@@ -85,7 +85,9 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     check_first(&current.rules, &set.rules)?;
     for v1::AccessRule { caller, roles } in &set.rules {
         if caller != OTHERS && caller.contains('*') && !caller.starts_with(PATTERN) && !roles.is_empty() {
-            note!("`{caller}` is the name of one caller; the pattern would be `{PATTERN}{caller}`");
+            note!(
+                "`{caller}` covers only the certificate with that name; if you mean many callers, use `{PATTERN}{caller}`"
+            );
         }
     }
     let (mut rules, mut realm_rules) = (set.rules.clone(), Vec::new());
