@@ -63,6 +63,16 @@ no_alarm() {
     status | jq --exit-status '[.nodes[].alarms[]?] == []'
 }
 
+# Whether these nodes use certificates that last longer than 30 days.
+are_renewed() {
+    local n
+    for n in "$@"; do
+        curl --silent --noproxy '*' "http://127.1.0.$n:7400/metrics" |
+            awk '/^holdfast_certificate_expiry_seconds.*"cert"/ { left = $2 } END { exit left < 30 * 86400 }' || return
+    done
+    no_alarm
+}
+
 wait_for_alarm() {
     while no_alarm >"$MONTH/checked"; do sleep 0.1; done
 }

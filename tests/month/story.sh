@@ -109,7 +109,7 @@ done_when is_active_on 8 "$customer"
 task 'Renew the certificates of two nodes'
 holdfast cluster status
 for n in 1 2; do certify $n renewed; done
-done_when no_alarm
+done_when are_renewed 1 2
 
 close_shop
 quietly cluster transfer 5

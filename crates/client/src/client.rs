@@ -62,7 +62,7 @@ impl Client {
         Self::new(config, near, None)
     }
 
-    /// Like [`connect_near`](Self::connect_near), with a bearer token that names the caller. It needs
+    /// Like [`connect_near`](Self::connect_near), with a token that names the caller. It needs
     /// [`ClientConfig::tls`]. Calls, watches and imports go on when the token is renewed.
     pub fn connect_with_token(
         config: ClientConfig,

@@ -51,6 +51,7 @@ static SPECIAL: &[(&str, Special)] = &[
     ("holdfast cluster replace", NotRun("the host is an example; see tests/stories/replace.rs")),
     ("holdfast cluster set-addresses", NotRun("the host is an example; see crates/node/tests/upkeep.rs")),
     ("holdfast access set", NotRun("needs certificates; see tests/stories/access.rs")),
+    ("holdfast access whoami --tls-ca", NotRun("needs an issuer; see crates/node/tests/access/tokens.rs")),
     ("holdfast cert revoke", NotRun("needs certificates; see tests/stories/access.rs")),
     ("holdfast backup", NotRun("the bucket is an example; see tests/stories/backup.rs")),
     ("cat plan.txt", NotRun("needs a backup; see tests/stories/backup/generations.rs")),

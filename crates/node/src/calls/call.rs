@@ -47,7 +47,7 @@ impl Call {
     /// Reads the context of a public call.
     ///
     /// # Errors
-    /// If the caller has no usable name or a bad token, or lacks an identity that this node demands.
+    /// If the caller has no usable name or a bad token, or lacks an identity that is required.
     pub(crate) fn of(
         calls: &Calls,
         metadata: &MetadataMap,

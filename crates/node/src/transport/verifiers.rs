@@ -51,7 +51,7 @@ impl Revoked {
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
-    /// Checks the certificates with one of `node_names`. The nodes' name often is an operator, so no
+    /// Checks the certificates with one of `node_names`. Such a name often is an operator, so no
     /// authority for clients may give it.
     pub(super) of_nodes: Arc<dyn ClientCertVerifier>,
     pub(super) node_names: Vec<String>,
