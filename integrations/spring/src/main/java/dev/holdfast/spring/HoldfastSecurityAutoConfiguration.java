@@ -45,7 +45,7 @@ public class HoldfastSecurityAutoConfiguration {
 
   @Bean(ProviderOnRequest.NAME)
   AccountsProvider holdfastAuthenticationProvider(PasswordLogins logins) {
-    return new AccountsProvider(logins);
+    return new AccountsProvider(logins, () -> false);
   }
 
   @Bean

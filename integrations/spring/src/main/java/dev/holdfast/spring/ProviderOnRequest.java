@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import java.lang.System.Logger.Level;
+import java.lang.reflect.Method;
 import java.util.List;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.BeanFactory;
@@ -12,10 +13,12 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.config.DependencyDescriptor;
 import org.springframework.beans.factory.support.DefaultListableBeanFactory;
 import org.springframework.beans.factory.support.RootBeanDefinition;
+import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.ContextAnnotationAutowireCandidateResolver;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -65,7 +68,12 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
   record Untyped(BeanFactory beans) implements FactoryBean<Object> {
     @Override
     public Object getObject() {
-      return new AccountsProvider(beans.getBean(PasswordLogins.class));
+      return new AccountsProvider(beans.getBean(PasswordLogins.class), this::hasOwnUsers);
+    }
+
+    private boolean hasOwnUsers() {
+      return !beans.getBeanProvider(UserDetailsService.class).stream()
+          .allMatch(InMemoryUserDetailsManager.class::isInstance);
     }
 
     @Override
@@ -92,9 +100,20 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
       var beans = (ConfigurableListableBeanFactory) getBeanFactory();
       String wanted = point.getDependencyName();
       // A wrapper is a provider bean too, but does not mean itself.
+      boolean isWrapper = isOfProvider(point);
       return NAME.equals(wanted)
           || ownBeans(beans, AuthenticationProvider.class)
-              .allMatch(name -> !name.equals(wanted) && beans.isCurrentlyInCreation(name));
+              .allMatch(
+                  name -> isWrapper && !name.equals(wanted) && beans.isCurrentlyInCreation(name));
+    }
+
+    /** What a provider depends on is created with it, but means that provider. */
+    private static boolean isOfProvider(DependencyDescriptor point) {
+      Class<?> made =
+          point.getMember() instanceof Method method && method.isAnnotationPresent(Bean.class)
+              ? method.getReturnType()
+              : point.getMember().getDeclaringClass();
+      return AuthenticationProvider.class.isAssignableFrom(made);
     }
   }
 }

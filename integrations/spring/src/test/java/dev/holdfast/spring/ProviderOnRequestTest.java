@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
@@ -83,6 +84,33 @@ class ProviderOnRequestTest extends WithNode {
               assertEquals("ada", nameAfter(manager, "ada"));
               assertThrows(BadCredentialsException.class, () -> nameAfter(manager, "bob"));
             });
+  }
+
+  @Test
+  void aWrapperIsNoWayAroundAService() {
+    application()
+        .withBean(Veto.class)
+        .withBean(UserDetailsService.class, () -> DISABLED_ADA)
+        .run(
+            context ->
+                assertThatThrownBy(() -> nameAfter(new ProviderManager(all(context)), "ada"))
+                    .hasMessageContaining("bypass your UserDetailsService"));
+  }
+
+  record Needed(AuthenticationProvider provider) {}
+
+  static class Needing extends DaoAuthenticationProvider {
+    Needing(Needed needed) {
+      super(DISABLED_ADA);
+    }
+  }
+
+  @Test
+  void aCycleOfBeansDoesNotGetTheStartersProviderInstead() {
+    application()
+        .withBean(Needing.class)
+        .withBean(Needed.class)
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("in creation"));
   }
 
   @Test

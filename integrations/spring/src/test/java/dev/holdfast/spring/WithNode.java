@@ -71,7 +71,7 @@ abstract class WithNode {
 
   AccountsProvider provider(AccountAuthorities authorities, Duration failureTime) {
     var settings = new HoldfastProperties.Security(true, failureTime);
-    return new AccountsProvider(new PasswordLogins(holdfast, authorities, settings));
+    return new AccountsProvider(new PasswordLogins(holdfast, authorities, settings), () -> false);
   }
 
   static Authentication request(String id, String password) {
