@@ -11,7 +11,7 @@ use holdfast_wire::convert::access::{self as messages, RevokeCertificate};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
-use super::roles::is_certified;
+use super::roles::{is_certified, require_lower_case_email};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -57,6 +57,9 @@ impl Mutation for v1::StopCallerRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::StopCallerResponse, Failure> {
         let request = messages::stop_caller(self)?;
+        if !request.undo {
+            require_lower_case_email(&calls.node, "caller", &request.caller)?;
+        }
         feature_level::ensure(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
         let rules = change_rules(calls, call, |rules, now| stop(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {

@@ -169,23 +169,14 @@ fn refusing_in_all_realms(rules: &AccessRules, change: &AccessChange) -> AccessC
 }
 
 /// Addresses from tokens are put into lower case. A rule with capitals would refuse no caller.
-fn require_lower_case_emails(node: &Node, change: &AccessChange) -> Result<(), Problem> {
-    let (AccessChange::Set(new, _), Some(tls)) = (change, &node.config.tls) else {
-        return Ok(());
-    };
-    let is_email = |name: &str| {
-        let name = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
-        let issuer = name.and_then(|name| name.split(':').next());
-        tls.issuers
-            .iter()
-            .any(|one| one.names_by_email() && issuer == Some(&one.name))
-    };
-    for (name, roles) in new {
-        let lower = name.to_ascii_lowercase();
-        if !roles.is_empty() && *name != lower && is_email(name) {
-            let why = format!("must have addresses in lower case, as in {lower:?}");
-            return Err(Problem::invalid(vec![FieldViolation::new("rules", why)]));
-        }
+pub(super) fn require_lower_case_email(node: &Node, field: &str, name: &str) -> Result<(), Problem> {
+    let of_token = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
+    let issuer = of_token.and_then(|name| name.split(':').next());
+    let mut issuers = node.config.tls.iter().flat_map(|tls| &tls.issuers);
+    let lower = name.to_ascii_lowercase();
+    if name != lower && issuers.any(|one| one.names_by_email() && issuer == Some(&one.name)) {
+        let why = format!("must have addresses in lower case, as in {lower:?}");
+        return Err(Problem::invalid(vec![FieldViolation::new(field, why)]));
     }
     Ok(())
 }
@@ -203,7 +194,10 @@ fn changed(
                    with a certificate, to nodes with tls.ca";
         return Err(Problem::new(Reason::OperatorNeeded, why).fact("caller", name));
     }
-    require_lower_case_emails(node, change)?;
+    if let AccessChange::Set(new, _) = change {
+        let mut given = new.iter().filter(|(_, roles)| !roles.is_empty());
+        given.try_for_each(|(name, _)| require_lower_case_email(node, "rules", name))?;
+    }
     rules.changed(&refusing_in_all_realms(rules, change), name).map_err(|refusal| match refusal {
         AccessRefusal::CallerNoOperator => {
             let why = format!(

@@ -221,6 +221,12 @@ async fn none_refuses_a_person_in_every_realm_and_spelling() {
         refuse("token:people:Ann@shop").await.unwrap_err().code(),
         Code::InvalidArgument
     );
+    let stop = v1::StopCallerRequest {
+        caller: "token:people:Ann@shop.example".into(),
+        ..Default::default()
+    };
+    let refusal = world.access(1, "ops").stop_caller(stop).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::InvalidArgument);
     refuse("token:people:ann@shop").await.unwrap();
     assert_eq!(world.read_with(&channel, &ann).await, "ROLE_MISSING");
 }
@@ -253,6 +259,8 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
             "claim",
             issuer.token(json!({ "aud": "console", "email": "ann@example.com" })),
         ),
+        ("claim", issuer.token(json!({ "sub": "JÖRG" }))),
+        ("claim", issuer.token(json!({ "sub": "shop " }))),
         ("time", issuer.token(json!({ "exp": null }))),
         ("time", issuer.token(json!({ "nbf": now_s() + 600 }))),
         ("time", issuer.token(json!({ "nbf": "later" }))),
@@ -275,8 +283,11 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
         })
     })
     .await;
+    check_flood(&world, &channel, &issuer, [&good, &forged]).await;
+}
 
-    let flood = futures::future::join_all((0..500).map(|_| world.read_with(&channel, &forged))).await;
+async fn check_flood(world: &World, channel: &Channel, issuer: &Issuer, [good, forged]: [&str; 2]) {
+    let flood = futures::future::join_all((0..500).map(|_| world.read_with(channel, forged))).await;
     assert!(
         flood
             .iter()
@@ -284,7 +295,7 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
             .count()
             > 250
     );
-    assert_eq!(world.read_with(&channel, &good).await, "ok");
+    assert_eq!(world.read_with(channel, good).await, "ok");
     let new = issuer.token(json!({ "jti": 2 }));
     assert_eq!(world.read_with(&world.without_certificate(1), &new).await, "ok");
 }

@@ -65,11 +65,16 @@ impl Claims {
         let IssuerSection { name, claim, .. } = issuer;
         let value = self.0[claim].as_str().unwrap_or_default();
         let caller = format!("{TOKEN_CALLER}{name}:{value}");
-        if value.is_empty() || caller.len() > CALLER_BYTES_MAX || value.contains(char::is_control) {
+        // Other text has several spellings, and a rule with `none` would refuse only one of them.
+        let is_plain =
+            value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') && value == value.trim();
+        if value.is_empty() || caller.len() > CALLER_BYTES_MAX || !is_plain {
             let bytes_max = CALLER_BYTES_MAX - (caller.len() - value.len());
             return Err(invalid(
                 "claim",
-                format!("needs 1 to {bytes_max} bytes of printable text in the claim `{claim}`"),
+                format!(
+                    "needs 1 to {bytes_max} printable ASCII characters in `{claim}`, with no space at an end"
+                ),
             ));
         }
         if !issuer.names_by_email() {
