@@ -27,6 +27,6 @@ record AccountsProvider(PasswordLogins logins, BooleanSupplier hasOwnUsers)
           "this login would bypass your UserDetailsService: wrap a DaoAuthenticationProvider bean"
               + " instead of the starter's provider, or set holdfast.security.other-accounts");
     }
-    return new OwnUsersFirst(logins, List.of(), () -> admitsOthers).authenticate(request);
+    return new OwnUsersFirst(logins, List.of(), kind -> admitsOthers).authenticate(request);
   }
 }

@@ -9,6 +9,7 @@ import java.util.Set;
 import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.web.servlet.AbstractFilterRegistrationBean;
@@ -46,7 +47,8 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<SessionOwners> owners;
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
-  private volatile boolean hasOwnPasswords;
+  private final Set<AuthenticationProvider> inUse = new CopyOnWriteArraySet<>();
+  private volatile boolean hasOwnManager;
 
   CheckedProviders(
       Supplier<PasswordLogins> logins,
@@ -62,15 +64,20 @@ final class CheckedProviders implements BeanPostProcessor {
   }
 
   /** Whether any filter chain or manager has users or checks of the application, not in memory. */
-  boolean hasOwnPasswords() {
-    return hasOwnPasswords;
+  boolean hasOwnPasswords(Class<?> request) {
+    return hasOwnManager || inUse.stream().anyMatch(one -> checksOwnPasswords(one, request));
+  }
+
+  /** A subclass may find further users elsewhere. */
+  static boolean isOnlyInMemory(Object users) {
+    return users != null && users.getClass() == InMemoryUserDetailsManager.class;
   }
 
   /** Spring's plain provider stays unchecked only if its users are in memory. */
-  private static boolean checksOwnPasswords(AuthenticationProvider one) {
+  private static boolean checksOwnPasswords(AuthenticationProvider one, Class<?> request) {
     return !(one instanceof OwnUsersFirst || one instanceof ManagerBeanFirst)
         && one.getClass() != DaoAuthenticationProvider.class
-        && one.supports(UsernamePasswordAuthenticationToken.class);
+        && (one.supports(UsernamePasswordAuthenticationToken.class) || one.supports(request));
   }
 
   @Override
@@ -102,7 +109,7 @@ final class CheckedProviders implements BeanPostProcessor {
     }
     if (part instanceof AuthenticationManager
         && !part.getClass().getName().startsWith("org.springframework.")) {
-      hasOwnPasswords = true;
+      hasOwnManager = true;
     }
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
@@ -112,9 +119,7 @@ final class CheckedProviders implements BeanPostProcessor {
               one instanceof AccountsProvider accounts
                   ? behind(withInherited(providers, field(manager, "parent")), accounts)
                   : one);
-      if (providers.stream().anyMatch(CheckedProviders::checksOwnPasswords)) {
-        hasOwnPasswords = true;
-      }
+      inUse.addAll(providers);
       if (!providers.equals(manager.getProviders())) {
         new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
       }
@@ -143,8 +148,9 @@ final class CheckedProviders implements BeanPostProcessor {
             .filter(one -> !(one instanceof OwnUsersFirst || one instanceof CheckedDaoProvider))
             .toList();
     return isAsked
-        ? new OwnUsersFirst(accounts.logins(), tables, () -> true, later)
-        : new OwnUsersFirst(accounts.logins(), tables, () -> tables.isEmpty() && !hasOwnPasswords);
+        ? new OwnUsersFirst(accounts.logins(), tables, kind -> true, later)
+        : new OwnUsersFirst(
+            accounts.logins(), tables, kind -> tables.isEmpty() && !hasOwnPasswords(kind));
   }
 
   private List<AuthenticationProvider> withInherited(
@@ -172,13 +178,19 @@ final class CheckedProviders implements BeanPostProcessor {
 
   /** A subclass is the application's own check, which may ask for a second factor. */
   AuthenticationProvider checked(AuthenticationProvider provider) {
+    Object target = AopProxyUtils.getSingletonTarget(provider);
+    if (target != null && target.getClass() == DaoAuthenticationProvider.class) {
+      throw new IllegalStateException(
+          "a DaoAuthenticationProvider behind an AOP proxy would skip second factors:"
+              + " advise the AuthenticationManager instead");
+    }
     if (provider.getClass() != DaoAuthenticationProvider.class) {
       return provider;
     }
     var users = (UserDetailsService) field(provider, "userDetailsService");
     // These users are no accounts, and must be able to log in while the cluster is away.
-    if (users instanceof InMemoryUserDetailsManager configured) {
-      inMemory.add(configured);
+    if (isOnlyInMemory(users)) {
+      inMemory.add((InMemoryUserDetailsManager) users);
       return provider;
     }
     return new CheckedDaoProvider((DaoAuthenticationProvider) provider, users, logins, owners);

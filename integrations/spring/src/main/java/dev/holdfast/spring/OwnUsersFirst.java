@@ -10,7 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.function.BooleanSupplier;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
@@ -38,7 +38,7 @@ import org.springframework.security.core.userdetails.UserDetails;
 record OwnUsersFirst(
     PasswordLogins logins,
     List<CheckedDaoProvider> tables,
-    BooleanSupplier admitsOthers,
+    Predicate<Class<?>> admitsOthers,
     List<AuthenticationProvider> later)
     implements AuthenticationProvider {
   private record Refusals(WeakReference<Authentication> request, List<CheckedDaoProvider> tables) {}
@@ -46,7 +46,7 @@ record OwnUsersFirst(
   private static final ThreadLocal<Refusals> LATEST = new ThreadLocal<>();
 
   OwnUsersFirst(
-      PasswordLogins logins, List<CheckedDaoProvider> tables, BooleanSupplier admitsOthers) {
+      PasswordLogins logins, List<CheckedDaoProvider> tables, Predicate<Class<?>> admitsOthers) {
     this(logins, tables, admitsOthers, List.of());
   }
 
@@ -70,7 +70,9 @@ record OwnUsersFirst(
       }
     }
     if (all.isEmpty()) {
-      return admitsOthers.getAsBoolean() ? askLater(request, logins.authenticate(request)) : null;
+      return admitsOthers.test(request.getClass())
+          ? askLater(request, logins.authenticate(request))
+          : null;
     }
     long startNs = System.nanoTime();
     LoginRecord account = logins.find(request.getName()).orElse(null);
@@ -110,7 +112,7 @@ record OwnUsersFirst(
     for (CheckedDaoProvider table : all) {
       Optional.ofNullable(id).flatMap(table::find).ifPresent(user -> users.put(table, user));
     }
-    if (users.isEmpty() && !admitsOthers.getAsBoolean()) {
+    if (users.isEmpty() && !admitsOthers.test(request.getClass())) {
       throw logins.refusal(startNs);
     }
     Authentication login = logins.authenticate(request);
@@ -123,7 +125,7 @@ record OwnUsersFirst(
       if (!PasswordLogins.hasOtherPassword(user, account, request)) {
         found.getKey().checkStatus(user);
         login = withAuthoritiesOf(user, login);
-      } else if (!admitsOthers.getAsBoolean() || !logins.isNameOfAnother(id)) {
+      } else if (!admitsOthers.test(request.getClass()) || !logins.isNameOfAnother(id)) {
         throw logins.refusal(startNs);
       }
     }

@@ -18,7 +18,6 @@ import org.springframework.context.annotation.ContextAnnotationAutowireCandidate
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
-import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -73,7 +72,7 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
 
     private boolean hasOwnUsers() {
       return !beans.getBeanProvider(UserDetailsService.class).stream()
-          .allMatch(InMemoryUserDetailsManager.class::isInstance);
+          .allMatch(CheckedProviders::isOnlyInMemory);
     }
 
     @Override
@@ -100,7 +99,8 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
       var beans = (ConfigurableListableBeanFactory) getBeanFactory();
       String wanted = point.getDependencyName();
       // A wrapper is a provider bean too, but does not mean itself.
-      boolean isWrapper = isOfProvider(point);
+      boolean isWrapper =
+          isOfProvider(point) && ownBeans(beans, AuthenticationProvider.class).count() == 1;
       return NAME.equals(wanted)
           || ownBeans(beans, AuthenticationProvider.class)
               .allMatch(

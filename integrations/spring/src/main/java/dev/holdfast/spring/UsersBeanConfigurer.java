@@ -51,7 +51,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
     CheckedProviders all = beans.getBean(CheckedProviders.class);
-    var accounts = new OwnUsersFirst(logins, List.of(), () -> !all.hasOwnPasswords());
+    var accounts = new OwnUsersFirst(logins, List.of(), kind -> !all.hasOwnPasswords(kind));
     if (own.size() == 1) {
       var only = beans.getBean(own.get(0), AuthenticationProvider.class);
       if (users.isEmpty() && only.getClass() == DaoAuthenticationProvider.class) {
@@ -68,7 +68,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     if (users.size() == 1) {
       return ofUsers(logins, accounts);
     }
-    if (users.stream().map(beans::getBean).allMatch(InMemoryUserDetailsManager.class::isInstance)) {
+    if (users.stream().map(beans::getBean).allMatch(CheckedProviders::isOnlyInMemory)) {
       return List.of(new ManagerBeanFirst(manager, accounts));
     }
     // Spring chooses none of several services, and no account may get past them.
@@ -95,7 +95,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         .getBeanProvider(CompromisedPasswordChecker.class)
         .ifUnique(dao::setCompromisedPasswordChecker);
     return beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table
-        ? List.of(new OwnUsersFirst(logins, List.of(table), () -> false))
+        ? List.of(new OwnUsersFirst(logins, List.of(table), kind -> false))
         : List.of(dao, accounts);
   }
 }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.util.List;
 import org.junit.jupiter.api.Test;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
@@ -95,6 +96,33 @@ class ProviderOnRequestTest extends WithNode {
             context ->
                 assertThatThrownBy(() -> nameAfter(new ProviderManager(all(context)), "ada"))
                     .hasMessageContaining("bypass your UserDetailsService"));
+  }
+
+  @Test
+  void aProxyAroundATableFailsTheStart() {
+    Object proxy = new ProxyFactory(new DaoAuthenticationProvider(DISABLED_ADA)).getProxy();
+    application()
+        .withBean(AuthenticationProvider.class, () -> (AuthenticationProvider) proxy)
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("AOP proxy"));
+  }
+
+  @Test
+  void aProviderThatIsNoBeanKeepsItsOwnKindOfToken() {
+    var token = new UsernamePasswordAuthenticationToken("ada@example.com", PASSWORD) {};
+    var own =
+        new DaoAuthenticationProvider(new InMemoryUserDetailsManager()) {
+          @Override
+          public boolean supports(Class<?> request) {
+            return request == token.getClass();
+          }
+        };
+    application()
+        .run(
+            context -> {
+              var manager = new ProviderManager(own, named(context));
+              context.getAutowireCapableBeanFactory().initializeBean(manager, "chain");
+              assertThrows(BadCredentialsException.class, () -> manager.authenticate(token));
+            });
   }
 
   record Needed(AuthenticationProvider provider) {}
