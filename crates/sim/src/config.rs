@@ -74,6 +74,11 @@ impl Configuration {
     pub fn begins_at_level_1(&self) -> bool {
         self.upgrade_final_after_s.is_some() && !self.upgrades_from_last
     }
+
+    /// Whether the cluster has the features of this release, or gets them by itself.
+    pub fn gets_all_features(&self) -> bool {
+        self.upgrade_final_after_s != Some(0)
+    }
 }
 
 /// Latency and loss of every message, in every direction.

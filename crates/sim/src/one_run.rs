@@ -284,7 +284,7 @@ async fn after_the_faults(
                 wrong.push(violation("liveness", format!("after the power cycle, {why}")));
             }
             workload::final_reads(cluster, recorder, &configuration.realm).await;
-            workload::read_items(cluster, recorder).await;
+            workload::read_items(cluster, configuration, recorder).await;
             ends = end_states(cluster, &recorder.history(), wrong);
             sleep(LAST_ANSWERS).await;
             let applied = ends.iter().map(|end| end.applied).max().unwrap_or(0);

@@ -58,7 +58,7 @@ async fn set_all(
 ) -> Result<(), ClientError> {
     set(client, &configuration.realm).await?;
     if configuration.workload.items {
-        Box::pin(items::declare(client, configuration.seed)).await?;
+        Box::pin(items::declare(client, configuration)).await?;
     }
     if configuration.workload.logins {
         Box::pin(logins::declare(client)).await?;

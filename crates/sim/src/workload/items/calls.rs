@@ -56,8 +56,11 @@ pub(super) fn places(side: Side) -> impl DoubleEndedIterator<Item = Place> {
 }
 
 /// All items of a pair.
-pub(super) fn all_places() -> impl Iterator<Item = Place> {
-    (0..=NO_ACCOUNT).flat_map(places)
+pub(super) fn all_places(with_realm: bool) -> impl Iterator<Item = Place> {
+    [0, 1]
+        .into_iter()
+        .chain(with_realm.then_some(NO_ACCOUNT))
+        .flat_map(places)
 }
 
 /// How many of [`KEYS`] a collection uses.
@@ -239,7 +242,7 @@ impl Pair {
 
     fn found(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
         let view = |item: v1::Item| {
-            let place = all_places().find(|place| self.item(*place) == item.name)?;
+            let place = all_places(true).find(|place| self.item(*place) == item.name)?;
             let value = match item.value? {
                 v1::item::Value::Data(data) => String::from_utf8(data.to_vec()).ok()?,
                 v1::item::Value::Json(text) => text,

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::calls::{BRIEF_MS, collection_id, places};
 use super::{PAUSE, Service};
 use crate::cluster::{Cluster, OPERATORS};
+use crate::config::Configuration;
 use crate::history::{Collection, NO_ACCOUNT, Place};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
@@ -23,7 +24,10 @@ const VALUE_BYTES: usize = 200;
 
 /// Declares the collections, and creates the second realm. In some runs, that one has a rate which
 /// its clients exceed.
-pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(), ClientError> {
+pub(in crate::workload) async fn declare(
+    client: &Client,
+    configuration: &Configuration,
+) -> Result<(), ClientError> {
     let options = CallOptions::deadline(Duration::from_secs(10));
     let collections = [
         (Collection::Aside, v1::OnMerge::SetAside, None),
@@ -34,6 +38,9 @@ pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(
         (Collection::Unique, v1::OnMerge::Move, None),
         (Collection::Unowned, v1::OnMerge::Move, None),
     ];
+    let collections = collections
+        .into_iter()
+        .filter(|(collection, ..)| *collection != Collection::Unowned || configuration.gets_all_features());
     let collections = collections.map(|(collection, on_merge, ttl_ms)| {
         let of_realm = collection == Collection::Unowned;
         let rules = v1::Collection {
@@ -63,7 +70,7 @@ pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(
         .unwrap_or_default();
     if first.config.is_none_or(|config| config.collections.is_empty()) {
         let config = v1::RealmConfig {
-            collections: collections.into(),
+            collections: collections.collect(),
             ..Default::default()
         };
         let (realm, update_mask) = with_rules(REALM, config, &["collections"]);
@@ -77,7 +84,11 @@ pub(in crate::workload) async fn declare(client: &Client, seed: u64) -> Result<(
     }
     // The bytes of a caller are counted only if it has a limit.
     let share = v1::Share {
-        requests_per_second_max: if seed.is_multiple_of(5) { 10 } else { 0 },
+        requests_per_second_max: if configuration.seed.is_multiple_of(5) {
+            10
+        } else {
+            0
+        },
         stored_bytes_max: 1 << 30,
     };
     let config = v1::RealmConfig {
@@ -156,12 +167,14 @@ impl Service {
             self.recorder.violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
-        let counter = Place(NO_ACCOUNT, Collection::Unowned, 0);
-        Box::pin(
-            self.pair
-                .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
-        )
-        .await?;
+        if self.has_all_features {
+            let counter = Place(NO_ACCOUNT, Collection::Unowned, 0);
+            Box::pin(
+                self.pair
+                    .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
+            )
+            .await?;
+        }
         for place in places(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)
