@@ -77,8 +77,7 @@ pub struct SerialNumber(String);
 impl SerialNumber {
     /// The number with these bytes, the most significant first.
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        Self::from_digits(&digits)
+        Self::from_digits(&hex::encode(bytes))
     }
 
     /// Reads hexadecimal digits in either case, with or without colons between them.
@@ -205,6 +204,14 @@ impl AccessRules {
                 .get(name)
                 .is_some_and(|roles| roles.contains(&Role::None))
         };
+        // A DNS name with a final dot is the same host, so it must not escape a refusal.
+        if let Some(host) = caller.strip_suffix('.').filter(|host| !host.contains(':'))
+            && let name = self.name_in_rules(host)
+            && name != OTHER_CALLERS
+            && refuses(name)
+        {
+            return name;
+        }
         match self
             .patterns()
             .filter(matches)
@@ -259,6 +266,8 @@ impl AccessRules {
         if let AccessChange::Set(new, in_realms) = change {
             roles.extend(new.clone());
             roles.retain(|_, roles| !roles.is_empty());
+            // `none` also takes the roles in single realms, unless this change gives them.
+            realm_roles.retain(|name, _| new.get(name).is_none_or(|roles| !roles.contains(&Role::None)));
             for (name, new) in in_realms {
                 let realms = realm_roles.entry(name.clone()).or_default();
                 realms.extend(new.clone());
@@ -434,6 +443,7 @@ mod tests {
         for (caller, role) in [
             ("a.shop.svc", Some(Role::Login)),
             ("b.shop.svc", None),
+            ("b.shop.svc.", None),
             ("web.shop.svc", None),
             ("b.nodes.svc", Some(Role::Application)),
             ("b.example", Some(Role::Reader)),

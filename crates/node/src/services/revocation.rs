@@ -11,7 +11,7 @@ use holdfast_wire::convert::access::{self as messages, RevokeCertificate};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
-use super::roles::{is_certified, require_lower_case_email};
+use super::roles::{check_name_of_token, is_certified};
 use crate::base::admission::Permit;
 use crate::base::failure::Failure;
 use crate::calls::Calls;
@@ -58,7 +58,7 @@ impl Mutation for v1::StopCallerRequest {
     ) -> Result<v1::StopCallerResponse, Failure> {
         let request = messages::stop_caller(self)?;
         if !request.undo {
-            require_lower_case_email(&calls.node, "caller", &request.caller)?;
+            check_name_of_token(&calls.node, "caller", &request.caller, true)?;
         }
         feature_level::ensure(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
         let rules = change_rules(calls, call, |rules, now| stop(rules, &request, now)).await?;

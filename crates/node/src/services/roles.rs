@@ -153,32 +153,28 @@ impl Mutation for v1::UpdateAccessRequest {
     }
 }
 
-/// A caller that gets `none` also loses its roles in single realms, unless the change sets them.
-fn refusing_in_all_realms(rules: &AccessRules, change: &AccessChange) -> AccessChange {
-    let mut change = change.clone();
-    if let AccessChange::Set(new, in_realms) = &mut change {
-        let is_refused = |name: &str| new.get(name).is_some_and(|roles| roles.contains(&Role::None));
-        for (name, realms) in rules.realm_roles.iter().filter(|(name, _)| is_refused(name)) {
-            let given = in_realms.entry(name.clone()).or_default();
-            for realm in realms.keys() {
-                given.entry(realm.clone()).or_default();
-            }
-        }
-    }
-    change
-}
-
-/// Addresses from tokens are put into lower case. A rule with capitals would refuse no caller.
-pub(super) fn require_lower_case_email(node: &Node, field: &str, name: &str) -> Result<(), Problem> {
+/// Refuses a name that no token can have, because refusing or stopping it would have no effect.
+/// Roles may be given before their issuer is added.
+pub(super) fn check_name_of_token(
+    node: &Node,
+    field: &str,
+    name: &str,
+    refuses: bool,
+) -> Result<(), Problem> {
     let of_token = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
-    let issuer = of_token.and_then(|name| name.split(':').next());
+    let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
+        return Ok(());
+    };
     let mut issuers = node.config.tls.iter().flat_map(|tls| &tls.issuers);
     let lower = name.to_ascii_lowercase();
-    if name != lower && issuers.any(|one| one.names_by_email() && issuer == Some(&one.name)) {
-        let why = format!("must have addresses in lower case, as in {lower:?}");
-        return Err(Problem::invalid(vec![FieldViolation::new(field, why)]));
-    }
-    Ok(())
+    let why = match issuers.find(|one| one.name == named) {
+        None if refuses => format!("names the issuer {named:?}, which the leader lacks in tls.issuers"),
+        Some(issuer) if issuer.names_by_email() && name != lower => {
+            format!("must have addresses in lower case, as in {lower:?}")
+        }
+        _ => return Ok(()),
+    };
+    Err(Problem::invalid(vec![FieldViolation::new(field, why)]))
 }
 
 /// The rules after a change, unless it could lock out the last operator.
@@ -196,9 +192,11 @@ fn changed(
     }
     if let AccessChange::Set(new, _) = change {
         let mut given = new.iter().filter(|(_, roles)| !roles.is_empty());
-        given.try_for_each(|(name, _)| require_lower_case_email(node, "rules", name))?;
+        given.try_for_each(|(name, roles)| {
+            check_name_of_token(node, "rules", name, roles.contains(&Role::None))
+        })?;
     }
-    rules.changed(&refusing_in_all_realms(rules, change), name).map_err(|refusal| match refusal {
+    rules.changed(change, name).map_err(|refusal| match refusal {
         AccessRefusal::CallerNoOperator => {
             let why = format!(
                 "{name:?} must still be an operator afterwards, so that a mistake cannot lock out the last one. Give it \
@@ -207,10 +205,10 @@ fn changed(
             Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
         }
         AccessRefusal::NoOperatorWithCertificate => {
-let why = "a caller with a token must leave an operator with a certificate, because an issuer can be lost";
-Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
-}
-AccessRefusal::TooMany { actual } => {
+            let why = "a caller with a token must leave an operator with a certificate, because an issuer can be lost";
+            Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
+        }
+        AccessRefusal::TooMany { actual } => {
             let why = format!("there would be {actual} rules; at most {ACCESS_RULES_MAX} are allowed");
             Problem::new(Reason::LimitExceeded, why.clone())
                 .violation("rules", why)

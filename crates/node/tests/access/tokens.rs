@@ -217,10 +217,9 @@ async fn none_refuses_a_person_in_every_realm_and_spelling() {
     let channel = world.without_certificate(1);
     world.until_read_is("ok", &channel, &ann).await;
     let refuse = async |name: &str| world.set("ops", &[(name, &[v1::Role::None])]).await;
-    assert_eq!(
-        refuse("token:people:Ann@shop").await.unwrap_err().code(),
-        Code::InvalidArgument
-    );
+    for mistyped in ["token:people:Ann@shop", "token:poeple:ann@shop"] {
+        assert_eq!(refuse(mistyped).await.unwrap_err().code(), Code::InvalidArgument);
+    }
     let stop = v1::StopCallerRequest {
         caller: "token:people:Ann@shop.example".into(),
         ..Default::default()
