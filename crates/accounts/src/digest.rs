@@ -440,9 +440,8 @@ pub(crate) mod tests {
     #[test]
     fn golden_digest() {
         let digest = digest(&realm([7; 32]), &request(Operation::Create(full())));
-        let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
-            hex,
+            hex::encode(digest),
             "5110bcfa39fa8b33a100fa1d31c59f6cd80b2cfad819c857f6573de7c8776b65"
         );
     }

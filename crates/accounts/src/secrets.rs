@@ -4,7 +4,6 @@
 //! secret here, but its id stands for the private key.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use holdfast_types::{
     CanonicalIdentifier, Credential, CredentialKind, CredentialValue, IdentifierKind, Millis, Realm,
@@ -115,14 +114,10 @@ pub(crate) fn raise_use(realm: &Realm, credentials: &mut [Credential], highest: 
 /// The name of the claim on a passkey. It is an external identifier without an issuer, which no
 /// account can have.
 pub fn passkey_claim(raw_id: &[u8]) -> CanonicalIdentifier {
-    let mut text = String::with_capacity(2 * raw_id.len());
-    for byte in raw_id {
-        let _ = write!(text, "{byte:02x}");
-    }
     CanonicalIdentifier {
         kind: IdentifierKind::External,
         issuer: String::new(),
-        text,
+        text: hex::encode(raw_id),
         normalizer: NORMALIZER_VERSION,
     }
 }

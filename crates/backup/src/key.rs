@@ -16,7 +16,7 @@ use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use crate::BackupError;
-use crate::manifest::{Encryption, hex};
+use crate::manifest::Encryption;
 
 /// Makes these keys different from other keys that are derived from the same key file.
 const CONTEXT: &str = "holdfast 2026 backup files v1";
@@ -52,7 +52,7 @@ impl Key {
 
     /// 16 hexadecimal digits that tell keys apart, and reveal nothing of the key.
     pub fn fingerprint(&self) -> String {
-        hex(&blake3::derive_key(FINGERPRINT_CONTEXT, &self.0))[..16].to_owned()
+        hex::encode(blake3::derive_key(FINGERPRINT_CONTEXT, &self.0))[..16].to_owned()
     }
 
     /// Shows that a holder of this key has written the text.

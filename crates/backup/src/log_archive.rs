@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::{Format, NEWEST, PARTS_AT_ONCE, PLAIN_BYTES_MAX};
 use crate::key::{Key, Keys};
-use crate::manifest::{Encryption, digest_text, hex};
+use crate::manifest::{Encryption, digest_text};
 use crate::place::Place;
 use crate::{BackupError, frames};
 
@@ -221,7 +221,7 @@ impl LogArchive {
             (blake3::hash(&entries), entries)
         };
         let (hash, entries) = self.place.workers.run(seal).await;
-        header.blake3 = hex(hash.as_bytes());
+        header.blake3 = hex::encode(hash.as_bytes());
         let mut begin = Vec::new();
         let header = serde_json::to_vec(&header).expect("a header is valid JSON");
         frames::push(&mut begin, &header);
@@ -268,7 +268,7 @@ impl LogArchive {
 
     fn open(&self, file: &LogFile, mut rest: Bytes, keys: &Keys) -> Result<LogContent, BackupError> {
         let header = self.header(file, &mut rest)?;
-        if hex(blake3::hash(&rest).as_bytes()) != header.blake3 {
+        if hex::encode(blake3::hash(&rest).as_bytes()) != header.blake3 {
             return Err(self.damaged(file, "its content has changed"));
         }
         let opener = keys.opener(

@@ -185,24 +185,19 @@ impl ShardCopy {
 
 /// The digest of a state as 32 hexadecimal digits.
 pub fn digest_text(digest: [u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(digest))
+    hex::encode(digest)
 }
 
 /// 64 random hexadecimal digits.
 pub(crate) fn random_digits() -> String {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).expect("the operating system provides random bytes");
-    hex(&bytes)
+    hex::encode(bytes)
 }
 
 /// A random number that every reader of JSON reads exactly.
 pub(crate) fn random_number() -> u64 {
     getrandom::u64().expect("the operating system provides random bytes") >> 11
-}
-
-/// 32 bytes as hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8; 32]) -> String {
-    blake3::Hash::from_bytes(*bytes).to_hex().to_string()
 }
 
 #[cfg(test)]

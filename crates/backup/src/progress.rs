@@ -12,7 +12,7 @@ use holdfast_consensus::Bookmark;
 use serde::{Deserialize, Serialize};
 
 use crate::key::{Key, Keys};
-use crate::manifest::{Encryption, Manifest, digest_text, hex};
+use crate::manifest::{Encryption, Manifest, digest_text};
 use crate::place::{PROGRESS, Place};
 use crate::write::Source;
 use crate::{BackupError, format, frames};
@@ -92,7 +92,7 @@ impl Progress {
             let cipher = key.cipher(encryption, authenticated(self.name()));
             cipher.encrypt(0, 0, &mut rest);
         }
-        let blake3 = hex(blake3::hash(&rest).as_bytes());
+        let blake3 = hex::encode(blake3::hash(&rest).as_bytes());
         let header = serde_json::to_vec(&Header { encryption, blake3 });
         let mut file = Vec::new();
         frames::push(&mut file, &header.expect("a header is valid JSON"));
@@ -102,7 +102,7 @@ impl Progress {
 
     fn decode(name: &str, mut file: Bytes, key: Option<&Key>) -> Option<Self> {
         let header: Header = serde_json::from_slice(&frames::take(&mut file)?).ok()?;
-        if hex(blake3::hash(&file).as_bytes()) != header.blake3 {
+        if hex::encode(blake3::hash(&file).as_bytes()) != header.blake3 {
             return None;
         }
         let keys = key.cloned().map(Keys::from).unwrap_or_default();

@@ -10,7 +10,7 @@ use holdfast_consensus::first_row;
 
 use crate::format::{Format, PARTS_AT_ONCE};
 use crate::key::{Keys, Opener};
-use crate::manifest::{Manifest, StoredFile, hex};
+use crate::manifest::{Manifest, StoredFile};
 use crate::place::Place;
 use crate::workers::ahead;
 use crate::{BackupError, frames};
@@ -96,7 +96,7 @@ impl Reader {
 
     fn open(&self, number: usize, content: Bytes) -> Result<Vec<Bytes>, BackupError> {
         let file = &self.0.files[number];
-        if hex(blake3::hash(&content).as_bytes()) != file.blake3 {
+        if hex::encode(blake3::hash(&content).as_bytes()) != file.blake3 {
             return Err(self.damaged(format!("the content of {} has changed", file.name)));
         }
         let content = self

@@ -15,7 +15,7 @@ use holdfast_markers::{crash_point, planted, reached, unlucky};
 
 use crate::format::{Format, PARTS_AT_ONCE};
 use crate::key::{Cipher, Key};
-use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, hex, random_number};
+use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_number};
 use crate::place::PROGRESS;
 use crate::progress::Progress;
 use crate::reserved::Reserved;
@@ -209,7 +209,7 @@ impl<'r> Writer<'r> {
         let mut manifest = self.progress.manifest.clone();
         let shard = &mut manifest.shards[0];
         shard.files.push(last);
-        (shard.rows, shard.rows_digest) = (summary.rows, hex(&summary.digest));
+        (shard.rows, shard.rows_digest) = (summary.rows, hex::encode(summary.digest));
         self.reserved.check().await?;
         if let Some(file) = place.missing_file(&manifest).await {
             return Err(BackupError::Damaged {
@@ -305,7 +305,7 @@ async fn store(
         let file = StoredFile {
             name,
             bytes: content.len() as u64,
-            blake3: hex(blake3::hash(&content).as_bytes()),
+            blake3: hex::encode(blake3::hash(&content).as_bytes()),
             nonce,
         };
         (file, content)

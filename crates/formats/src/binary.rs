@@ -9,15 +9,6 @@ pub fn base64(text: &str) -> Option<Vec<u8>> {
     STANDARD_NO_PAD.decode(text).ok()
 }
 
-/// Decodes hexadecimal digits.
-pub(crate) fn hex(digits: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let pairs = digits.as_bytes().chunks(2);
-    pairs
-        .map(|pair| Some(digit(&pair[0])? << 4 | digit(pair.get(1)?)?))
-        .collect()
-}
-
 /// Decodes Base32 (RFC 4648) as authenticator apps show it: in any case, and in groups.
 pub fn base32(text: &str) -> Option<Vec<u8>> {
     let (mut bytes, mut buffer, mut bits) = (Vec::new(), 0_u32, 0);

@@ -27,10 +27,7 @@ const KEY_LEN_MAX: usize = 4096;
 /// The texts that are in a file below `directory`, each with those files. The directory may be in
 /// use: a file that disappears during the search is skipped.
 pub fn texts_in(directory: &Path, texts: &[&str]) -> io::Result<BTreeMap<String, Vec<PathBuf>>> {
-    let forms_of = |text: &&str| {
-        let hex: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-        [(*text).to_owned(), hex.to_uppercase(), hex]
-    };
+    let forms_of = |text: &&str| [(*text).to_owned(), hex::encode_upper(text), hex::encode(text)];
     let searcher = AhoCorasick::new(texts.iter().flat_map(forms_of)).map_err(io::Error::other)?;
     let mut found: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
     let mut waiting = entries(directory)?;

@@ -66,8 +66,7 @@ async fn counter(cluster: &Cluster) -> i64 {
 /// The last applied entry of the leader, and the digest of its state.
 pub(super) async fn state(cluster: &Cluster) -> (u64, String) {
     let shard = cluster.shard(cluster.leader().await).await.unwrap();
-    let digest = shard.state_digest.iter().map(|byte| format!("{byte:02x}"));
-    (shard.applied_index, digest.collect())
+    (shard.applied_index, hex::encode(&shard.state_digest))
 }
 
 /// A time after everything that has happened so far, and before everything that happens next.

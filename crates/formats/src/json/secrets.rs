@@ -111,7 +111,7 @@ text!(
 /// PostgreSQL writes bytes as `\x00ff`, and breaks the lines of Base64.
 fn bytes(text: &str) -> Option<Vec<u8>> {
     match text.strip_prefix("\\x") {
-        Some(digits) => binary::hex(digits),
+        Some(digits) => hex::decode(digits).ok(),
         None => binary::base64(&text.replace('\n', "")),
     }
 }

@@ -133,7 +133,7 @@ pub(super) fn bytes(text: &str, encoding: &str) -> Option<Vec<u8>> {
                 .strip_prefix("\\x")
                 .or(text.strip_prefix("0x"))
                 .unwrap_or(text);
-            binary::hex(digits)
+            hex::decode(digits).ok()
         }
         "base64" => binary::base64(text),
         _ => None,

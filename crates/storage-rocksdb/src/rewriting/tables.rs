@@ -87,15 +87,10 @@ fn parse_table(line: &str, is_in_last_level: bool) -> Option<Table> {
         is_in_last_level,
         sequence_min,
         sequence_max,
-        first_key: from_hex(first_key)?,
-        last_key: from_hex(last_key)?,
+        first_key: hex::decode(first_key).ok()?,
+        last_key: hex::decode(last_key).ok()?,
         oldest_blob,
     })
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let byte_at = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte_at).collect()
 }
 
 /// The size of the tables that end at or after this key.

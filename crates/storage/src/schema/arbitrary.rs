@@ -1,7 +1,6 @@
 //! Helpers shared by the schema's tests: fixed realms, and strategies for every record.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use holdfast_accounts::{
     ChangeEvent, ChangeKind, Claim, ClaimState, ImportAction, Moved, Outcome, Remains, RequestRecord,
@@ -20,10 +19,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").unwrap();
-        text
-    })
+    hex::encode(bytes)
 }
 
 /// A realm with fixed keys. Its name and number are derived from `number`.

@@ -93,7 +93,7 @@ fn shard(shard: &v1::ShardStatus) -> Value {
         "finalize_time": shard.finalize_time.map(time_text),
         "log_time": shard.log_time.map(time_text),
         "staleness_ms": shard.staleness.map(millis),
-        "state_digest": shard.state_digest.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+        "state_digest": hex::encode(&shard.state_digest),
         "membership": shard.membership.as_ref().map(membership::document),
         "membership_change": shard.membership_change.as_ref().map(|change| json!({
             "before_node_ids": change.before_node_ids,
