@@ -1,7 +1,7 @@
-//! Writers that keep a ledger of acknowledged writes, and the check that none of them is lost.
+//! Writers that record their acknowledged writes, and the check that none of them is lost.
 //!
 //! Each writer has its own accounts. It creates one, then raises its attribute `counter` in steps
-//! of one. So the ledger determines the expected counter: the last acknowledged one, or, if the
+//! of one. So their record determines the expected counter: the last acknowledged one, or, if the
 //! outcome of the last write is unknown, that one or the next.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use crate::api;
 use crate::cluster::Cluster;
 
-/// What the ledger knows about one account.
+/// What the writers know about one account.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry {
     /// The last acknowledged counter, or `None` if the creation has not been acknowledged.
@@ -25,13 +25,13 @@ pub struct Entry {
 }
 
 /// The entries of all writers, by account id.
-pub type Ledger = BTreeMap<String, Entry>;
+pub type Counters = BTreeMap<String, Entry>;
 
 /// Writers that are running.
 pub struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
-    ledger: Arc<Mutex<Ledger>>,
+    counters: Arc<Mutex<Counters>>,
     writers: Vec<JoinHandle<()>>,
 }
 
@@ -49,21 +49,24 @@ impl Load {
         let load = Self {
             stop: Arc::default(),
             acknowledged: Arc::default(),
-            ledger: Arc::default(),
+            counters: Arc::default(),
             writers: Vec::new(),
         };
         let run = uuid::Uuid::now_v7().simple().to_string();
         let run = run[20..].to_owned();
         let spawn = |writer| {
             let (client, run) = (client.clone(), run.clone());
-            let (stop, acknowledged, ledger) =
-                (load.stop.clone(), load.acknowledged.clone(), load.ledger.clone());
+            let (stop, acknowledged, counters) = (
+                load.stop.clone(),
+                load.acknowledged.clone(),
+                load.counters.clone(),
+            );
             tokio::spawn(async move {
                 let mut number = 0;
                 while !stop.load(Ordering::Relaxed) {
                     number += 1;
                     let id = format!("load-{run}-{writer}-{number}");
-                    one_account(&client, &id, &acknowledged, &ledger).await;
+                    one_account(&client, &id, &acknowledged, &counters).await;
                 }
             })
         };
@@ -91,20 +94,20 @@ impl Load {
         }
     }
 
-    /// Stops the writers after their current account, and returns the ledger.
-    pub async fn stop(self) -> Ledger {
+    /// Stops the writers after their current account, and returns their counters.
+    pub async fn stop(self) -> Counters {
         self.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
             writer.await.unwrap();
         }
-        let ledger = self.ledger.lock().unwrap();
-        ledger.clone()
+        let counters = self.counters.lock().unwrap();
+        counters.clone()
     }
 }
 
 /// Creates an account, raises its counter, and records every outcome. It stops at the first unknown
 /// outcome, because later writes to the same account could not be checked.
-async fn one_account(client: &Client, id: &str, acknowledged: &AtomicU64, ledger: &Mutex<Ledger>) {
+async fn one_account(client: &Client, id: &str, acknowledged: &AtomicU64, counters: &Mutex<Counters>) {
     let options = CallOptions::deadline(Duration::from_secs(30));
     for value in 0..=Load::RAISES {
         let request_id = api::request_id();
@@ -117,8 +120,8 @@ async fn one_account(client: &Client, id: &str, acknowledged: &AtomicU64, ledger
                 .await
                 .map(|_| ())
         };
-        let mut ledger = ledger.lock().unwrap();
-        let entry = ledger.entry(id.to_owned()).or_insert(Entry {
+        let mut counters = counters.lock().unwrap();
+        let entry = counters.entry(id.to_owned()).or_insert(Entry {
             acknowledged: None,
             unknown: false,
         });
@@ -137,10 +140,10 @@ async fn one_account(client: &Client, id: &str, acknowledged: &AtomicU64, ledger
     }
 }
 
-/// Checks every entry of the ledger with a linearizable read at node `node`.
-pub async fn verify(cluster: &Cluster, node: u64, ledger: &Ledger) {
+/// Checks every counter with a linearizable read at node `node`.
+pub async fn verify(cluster: &Cluster, node: u64, counters: &Counters) {
     let mut client = api::accounts(&cluster.client_address(node)).await.unwrap();
-    for (id, entry) in ledger {
+    for (id, entry) in counters {
         let answer = client
             .get_account(api::request(api::get(id), api::CALL_LIMIT))
             .await;
@@ -158,10 +161,10 @@ pub async fn verify(cluster: &Cluster, node: u64, ledger: &Ledger) {
     }
 }
 
-/// Checks the ledger at every running node.
-pub async fn verify_everywhere(cluster: &Cluster, ledger: &Ledger) {
-    assert!(!ledger.is_empty());
+/// Checks the counters at every running node.
+pub async fn verify_everywhere(cluster: &Cluster, counters: &Counters) {
+    assert!(!counters.is_empty());
     for node in cluster.running() {
-        verify(cluster, node, ledger).await;
+        verify(cluster, node, counters).await;
     }
 }

@@ -173,7 +173,7 @@ async fn a_backup_becomes_a_new_cluster_with_the_same_state() {
         .json();
     let leader = cluster.leader().await;
     load.progress(50).await;
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     assert_ne!(
         busy["backup"]["node_id"], leader,
         "a follower has the time for it"
@@ -205,7 +205,7 @@ async fn a_backup_becomes_a_new_cluster_with_the_same_state() {
     assert_eq!(export(&new).await, export(&cluster).await);
     let hashes = api::password_hashes(&new.client(), "member@example.com").await;
     assert_eq!(hashes, [invented_hash("password")]);
-    load::verify(&new, 1, &ledger).await;
+    load::verify(&new, 1, &counters).await;
     let index = quiet["backup"]["shards"][0]["log_index"].as_u64().unwrap();
     assert!(new.shard(1).await.unwrap().applied_index > index);
 
@@ -236,7 +236,7 @@ async fn a_backup_becomes_a_new_cluster_with_the_same_state() {
 
     // The node ids of the old cluster are free again.
     add_node(&mut new, 2).await;
-    load::verify(&new, 2, &ledger).await;
+    load::verify(&new, 2, &counters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

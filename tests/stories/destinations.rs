@@ -9,7 +9,7 @@ use std::process::{Child, Stdio};
 use std::time::Instant;
 
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT};
-use holdfast_tests::load::{Ledger, Load, verify_everywhere};
+use holdfast_tests::load::{Counters, Load, verify_everywhere};
 use holdfast_tests::servers::Server;
 use holdfast_tests::{cli, eventually, pause, skip};
 use serde_json::Value;
@@ -42,7 +42,7 @@ async fn create(cluster: &Cluster, id: &str) {
 }
 
 /// Writes accounts while everything is killed in turn. Returns the command, which still runs.
-async fn kill_everything(cluster: &mut Cluster, server: &mut Server, line: &[&str]) -> (Follower, Ledger) {
+async fn kill_everything(cluster: &mut Cluster, server: &mut Server, line: &[&str]) -> (Follower, Counters) {
     let mut follower = Follower::start(cluster, line);
     let load = Load::start(cluster, 4);
     for _ in 0..2 {
@@ -59,10 +59,10 @@ async fn kill_everything(cluster: &mut Cluster, server: &mut Server, line: &[&st
         load.progress(50).await;
         cluster.spawn(leader);
     }
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    verify_everywhere(cluster, &ledger).await;
-    (follower, ledger)
+    verify_everywhere(cluster, &counters).await;
+    (follower, counters)
 }
 
 /// The accounts in the cluster, by id.
@@ -96,10 +96,10 @@ async fn a_table_equals_the_accounts_although_everything_is_killed() {
     };
     let (url, other, new) = (to("accounts"), to("orders"), to("suspended"));
     let line = ["watch", "--to", &url, "--consumer", "table"];
-    let (follower, ledger) = kill_everything(&mut cluster, &mut server, &line).await;
+    let (follower, counters) = kill_everything(&mut cluster, &mut server, &line).await;
 
     // A purged account has no row.
-    let gone = ledger.iter().find(|(_, entry)| entry.acknowledged.is_some());
+    let gone = counters.iter().find(|(_, entry)| entry.acknowledged.is_some());
     let gone = gone.unwrap().0;
     let delete = ["account", "delete", gone];
     assert_eq!(cli::run(&cluster, &delete).await.code, Some(0));

@@ -199,8 +199,8 @@ async fn a_log_damaged_below_the_synced_mark_stops_only_that_node() {
     );
 
     load.progress(100).await;
-    let ledger = load.stop().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    let counters = load.stop().await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 fn copy(from: &Path, to: &Path) {

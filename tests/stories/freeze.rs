@@ -50,9 +50,9 @@ async fn a_frozen_leader_is_replaced_and_serves_no_stale_reads() {
     }
     load.progress(50).await;
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// No client waits for a frozen follower. When it is thawed, it catches up without disturbing the
@@ -80,9 +80,9 @@ async fn a_frozen_follower_delays_no_client_and_catches_up() {
         "the thawed follower forced an election"
     );
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// On starved cores, each leader stalls now and then. If it gave up as soon as its lease has ended,

@@ -37,9 +37,9 @@ async fn another_nodes_directory_is_refused() {
     cluster.spawn(2);
     cluster.spawn(3);
     load.progress(20).await;
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// The data directory belongs to a node of another cluster.
@@ -199,9 +199,9 @@ async fn a_founder_with_a_wrong_cluster_id_stops_and_the_others_wait_for_it() {
     cluster.spawn(3);
     let load = Load::start(&cluster, 2);
     load.progress(20).await;
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// A member is removed while its machine is down. When it starts again, it reports its removal and

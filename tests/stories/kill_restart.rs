@@ -18,9 +18,9 @@ async fn a_follower_dies_under_load_and_catches_up() {
     cluster.spawn(follower);
     load.progress(100).await;
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// A new leader is elected, and it has every write that the old one acknowledged.
@@ -39,9 +39,9 @@ async fn the_leader_dies_under_load_twice() {
         cluster.converge().await;
     }
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// All three processes are killed, so only what is on their disks survives.
@@ -59,7 +59,7 @@ async fn all_nodes_die_at_once_under_load() {
     }
     load.progress(50).await;
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }

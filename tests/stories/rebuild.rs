@@ -87,9 +87,9 @@ async fn a_node_with_damaged_data_is_rebuilt_under_load() {
     cluster.spawn(node);
     votes_again(&mut cluster, node, node + STEP).await;
     load.progress(100).await;
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
     have_equal_states(&cluster, node, node % 3 + 1).await;
     let output = cli::run(&cluster, &["cluster", "status"]).await;
     let alarm = format!("ALARM node {}: NODE_REBUILT", node + STEP);
@@ -105,7 +105,7 @@ async fn a_node_with_damaged_data_is_rebuilt_under_load() {
     cluster.spawn(node);
     votes_again(&mut cluster, node, node + 2 * STEP).await;
     cluster.converge().await;
-    load::verify(&cluster, node, &ledger).await;
+    load::verify(&cluster, node, &counters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,7 +10,7 @@ async fn the_last_node_becomes_a_new_cluster() {
     let mut old = Cluster::start().await;
     let load = Load::start(&old, 4);
     load.progress(300).await;
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     old.converge().await;
     let last = old.follower().await;
     let lost: Vec<u64> = old.founders().into_iter().filter(|id| *id != last).collect();
@@ -51,7 +51,7 @@ async fn the_last_node_becomes_a_new_cluster() {
     assert!(recovered["missing_entries_min"].is_u64(), "{recovered}");
     new.spawn(1);
     new.leader().await;
-    load::verify(&new, 1, &ledger).await;
+    load::verify(&new, 1, &counters).await;
     let load = Load::start(&new, 2);
     load.progress(20).await;
     load::verify(&new, 1, &load.stop().await).await;

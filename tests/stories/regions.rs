@@ -98,8 +98,8 @@ async fn the_zone_of_the_leader_is_lost_under_load() {
     cluster.kill(1);
     cluster.kill(4);
     load.progress(200).await;
-    let ledger = load.stop().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    let counters = load.stop().await;
+    load::verify_everywhere(&cluster, &counters).await;
 
     cluster.spawn(1);
     cluster.spawn(4);
@@ -107,7 +107,7 @@ async fn the_zone_of_the_leader_is_lost_under_load() {
         leads_in_a(&cluster).await
     })
     .await;
-    load::verify(&cluster, 4, &ledger).await;
+    load::verify(&cluster, 4, &counters).await;
     let status = cli::run(&cluster, &["cluster", "status"]).await.stdout;
     for line in [
         "region eu, zone a: voter 1, voter 4\n",
@@ -205,11 +205,11 @@ async fn nodes_with_empty_disks_return_while_a_majority_answers() {
         ];
         eventually("both are back", async || members(&cluster).await == back).await;
     }
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.kill(3);
     cluster.spawn(3);
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 
     // A second machine with the number of a running node.
     cluster.write_config(5, false, &cluster.data_dir(5));
@@ -249,5 +249,5 @@ async fn nodes_with_empty_disks_return_while_a_majority_answers() {
         members(&cluster).await[0] == [1, 2, 3 + 3 * REBUILD_STEP]
     })
     .await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }

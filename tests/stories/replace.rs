@@ -119,9 +119,9 @@ async fn a_wiped_machine_is_replaced_through_a_snapshot_under_load() {
         "the new node needed a snapshot"
     );
     load.progress(100).await;
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 
     // With another node down, the quorum needs the new node.
     let leader = cluster.leader().await;
@@ -136,14 +136,14 @@ async fn a_wiped_machine_is_replaced_through_a_snapshot_under_load() {
     let more = load.stop().await;
     cluster.converge().await;
     load::verify(&cluster, new, &more).await;
-    load::verify(&cluster, new, &ledger).await;
+    load::verify(&cluster, new, &counters).await;
 
     // The new node has stored the snapshot, so it still has the data after a restart.
     cluster.kill(new);
     cluster.spawn(new);
     cluster.leader().await;
     cluster.converge().await;
-    load::verify(&cluster, new, &ledger).await;
+    load::verify(&cluster, new, &counters).await;
 }
 
 /// One of three nodes is dead. Removing another would leave two voters, one of them dead, and so no

@@ -39,13 +39,13 @@ async fn leadership_moves_to_every_node_under_load() {
         }
     }
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     assert!(
-        ledger.values().all(|entry| entry.acknowledged.is_some()),
+        counters.values().all(|entry| entry.acknowledged.is_some()),
         "a write was given up during a handover"
     );
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// On SIGTERM, the leader first transfers leadership, so that the others need not wait for an
@@ -75,9 +75,9 @@ async fn a_leader_hands_over_before_a_graceful_stop() {
         new,
         "the restarted node took leadership back"
     );
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
 }
 
 /// A transfer makes the other nodes stop following the leader and elect another one. So the leader

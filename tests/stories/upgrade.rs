@@ -221,9 +221,9 @@ async fn an_upgrade_can_be_undone_under_load() {
     let old_level = cluster.shard(cluster.leader().await).await.unwrap().feature_level;
     finalize(&cluster, "ann").await;
 
-    let ledger = load.stop().await;
+    let counters = load.stop().await;
     cluster.converge().await;
-    load::verify_everywhere(&cluster, &ledger).await;
+    load::verify_everywhere(&cluster, &counters).await;
     all_is_archived(&cluster).await;
     let verified = backup(&cluster, &["verify", &place(&cluster)]).await.json();
     assert_eq!(verified["proven"], true, "{verified}");

@@ -11,7 +11,7 @@ use holdfast_types::{
 };
 
 use crate::check::Check;
-use crate::items::Ledger;
+use crate::items::WorkingSet;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
     ChangeKind, Claim, Context, ItemKey, ItemsDone, Kind, Lifecycle, Operation, Outcome, Plan, Request,
@@ -124,7 +124,7 @@ pub(crate) struct Draft<'a, V: View> {
     rights: BTreeSet<Right>,
     growth: BTreeMap<Payer, Usage>,
     erasures: Vec<Erasure>,
-    pub(crate) ledger: Ledger,
+    pub(crate) working_set: WorkingSet,
     /// See [`Plan::protective_bytes`].
     pub(crate) protective_bytes: i64,
     /// See [`Plan::valid_until`].
@@ -148,7 +148,7 @@ impl<'a, V: View> Draft<'a, V> {
             rights: BTreeSet::new(),
             growth: BTreeMap::new(),
             erasures: Vec::new(),
-            ledger: Ledger::default(),
+            working_set: WorkingSet::default(),
             protective_bytes: 0,
             valid_until: None,
             taken: Vec::new(),
@@ -365,7 +365,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.growth.clear();
         self.protective_bytes = 0;
         self.erasures.clear();
-        self.ledger = Ledger::default();
+        self.working_set = WorkingSet::default();
         self.taken.clear();
     }
 

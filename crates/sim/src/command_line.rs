@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tracing::Level;
 
+use crate::runner::campaign::Campaign;
 use crate::runner::child::{self, How, What};
-use crate::runner::ledger::Ledger;
 use crate::runner::regressions::{self, Stored};
 use crate::runner::{Failure, Totals, coverage, pairs, planted, shrink, swarm};
 use crate::{config, draw, faults, one_run};
@@ -209,7 +209,7 @@ fn show(options: &Options) -> Result<bool, Failure> {
 
 fn run_swarm(options: &Options) -> Result<bool, Failure> {
     let ledger = match (&options.ledger, &options.commit) {
-        (Some(path), Some(commit)) => Some((path, Ledger::open(path, commit, options.first.unwrap_or(1))?)),
+        (Some(path), Some(commit)) => Some((path, Campaign::open(path, commit, options.first.unwrap_or(1))?)),
         (Some(_), None) => return Err("a ledger belongs to one commit; pass it with --commit".to_owned()),
         (None, _) => None,
     };
@@ -343,7 +343,7 @@ fn show_ledger(options: &Options) -> Result<bool, Failure> {
         .first()
         .ok_or_else(|| format!("the path of the ledger is missing\n{USAGE}"))?;
     let text = std::fs::read_to_string(path).map_err(|why| format!("cannot read {path}: {why}"))?;
-    let ledger: Ledger =
+    let ledger: Campaign =
         serde_json::from_str(&text).map_err(|why| format!("{path} is not a ledger: {why}"))?;
     let totals = ledger.totals();
     println!("commit {}, {} sessions", ledger.commit, ledger.sittings.len());

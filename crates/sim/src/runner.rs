@@ -3,9 +3,9 @@
 //! Everything here runs outside the simulation, in real time. A run is this same program with `run`
 //! as its first argument (see [`child`]). Its last line is a [`Summary`](crate::summary::Summary).
 
+pub mod campaign;
 pub mod child;
 pub mod coverage;
-pub mod ledger;
 pub mod pairs;
 pub mod planted;
 pub mod regressions;

@@ -29,7 +29,7 @@ impl<V: View> Draft<'_, V> {
             self.remove_expiry(key(end));
         }
         if let Some((end, kib)) = new {
-            self.ledger.expiries.insert(key(end), Some(kib));
+            self.working_set.expiries.insert(key(end), Some(kib));
             let index = &mut self.inventory_mut(&AccountId::realm()).expiries;
             index.first = earliest(index.first, Some(end));
             index.first_new = earliest(index.first_new, Some(end));
@@ -38,7 +38,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     pub(crate) fn remove_expiry(&mut self, key: ExpiryKey) {
-        self.ledger.expiries.insert(key, None);
+        self.working_set.expiries.insert(key, None);
     }
 
     /// Notes that the index began with `first` at this revision, and sets the next scan by that.

@@ -11,14 +11,14 @@
 //!
 //! The realm owns items like an account that is always active. Only their `expiries` differ.
 //!
-//! Every write of an item goes through `ledger`. It keeps the counts, the copies for legal holds,
-//! the claims on unique keys and the events, so no operation can forget them.
+//! Every write of an item goes through `working_set`. It keeps the counts, the copies for legal
+//! holds, the claims on unique keys and the events, so no operation can forget them.
 
 mod expiries;
 mod keys;
-mod ledger;
 mod lifecycle;
 mod taken;
+mod working_set;
 
 use holdfast_markers::planted;
 use holdfast_types::{
@@ -27,9 +27,9 @@ use holdfast_types::{
 };
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
-pub(crate) use self::ledger::{Ledger, earliest};
 pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
 pub use self::taken::taken_by;
+pub(crate) use self::working_set::{WorkingSet, earliest};
 use crate::lookup::stored_id;
 use crate::size::OVERHEAD_BYTES;
 use crate::{ItemKey, View, kind};

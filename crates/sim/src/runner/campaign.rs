@@ -1,4 +1,4 @@
-//! A file that adds up the runs of one commit over several sessions.
+//! A file that adds up the runs of one commit over several sessions. The flag `--ledger` names it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +11,7 @@ use super::{Failure, Totals};
 
 /// The runs of one commit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Ledger {
+pub struct Campaign {
     /// The commit. Runs of other commits cannot be added.
     pub commit: String,
     /// The first seed that has not been run.
@@ -24,14 +24,14 @@ pub struct Ledger {
     pub sittings: Vec<Totals>,
 }
 
-impl Ledger {
-    /// Reads the file, or creates a new ledger that starts at `first_seed`.
+impl Campaign {
+    /// Reads the file, or creates a new campaign that starts at `first_seed`.
     ///
     /// # Errors
-    /// If the file is not a ledger, or belongs to another commit.
+    /// If the file is not a campaign, or belongs to another commit.
     pub fn open(path: &Path, commit: &str, first_seed: u64) -> Result<Self, Failure> {
         if !path.exists() {
-            return Ok(Ledger {
+            return Ok(Campaign {
                 commit: commit.to_owned(),
                 next_seed: first_seed,
                 done: BTreeSet::new(),
@@ -40,16 +40,16 @@ impl Ledger {
         }
         let text =
             fs::read_to_string(path).map_err(|why| format!("cannot read {}: {why}", path.display()))?;
-        let ledger: Ledger = serde_json::from_str(&text)
+        let campaign: Campaign = serde_json::from_str(&text)
             .map_err(|why| format!("{} is not a ledger: {why}", path.display()))?;
-        if ledger.commit != commit {
+        if campaign.commit != commit {
             return Err(format!(
                 "{} belongs to commit {}, but this is {commit}; name another file",
                 path.display(),
-                ledger.commit
+                campaign.commit
             ));
         }
-        Ok(ledger)
+        Ok(campaign)
     }
 
     /// Writes the file atomically: the old file is replaced only when the new one is complete.
@@ -65,14 +65,14 @@ impl Ledger {
             .map_err(|why| format!("cannot write {}: {why}", path.display()))
     }
 
-    /// This ledger together with another session, which may still be running.
+    /// This campaign together with another session, which may still be running.
     #[must_use]
     pub fn with(&self, sitting: &Swarm) -> Self {
-        let mut ledger = self.clone();
-        ledger.next_seed = sitting.next;
-        ledger.done.clone_from(&sitting.done);
-        ledger.sittings.push(sitting.totals.clone());
-        ledger
+        let mut campaign = self.clone();
+        campaign.next_seed = sitting.next;
+        campaign.done.clone_from(&sitting.done);
+        campaign.sittings.push(sitting.totals.clone());
+        campaign
     }
 
     /// The totals of all sessions.

@@ -19,7 +19,7 @@ const REST_MS_PER_ITEM: u64 = 10;
 
 /// The rows of items that a plan has read, as it leaves them so far.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct WorkingSet {
     accounts: BTreeMap<AccountId, Opened>,
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
@@ -43,7 +43,7 @@ impl<V: View> Draft<'_, V> {
     /// Reads the inventory of an account, and returns the account as it is stored. The other
     /// methods need this first.
     pub(crate) fn open_items(&mut self, id: &AccountId) -> Result<Option<&Account>, Stop<V::Error>> {
-        if !self.ledger.accounts.contains_key(id) {
+        if !self.working_set.accounts.contains_key(id) {
             let stored = self.find::<kind::Inventory>(id)?;
             let mut inventory = stored.clone().unwrap_or_default();
             inventory.revision += 1;
@@ -57,14 +57,14 @@ impl<V: View> Draft<'_, V> {
                 is_changed: false,
                 changes: Vec::new(),
             };
-            self.ledger.accounts.insert(id.clone(), opened);
+            self.working_set.accounts.insert(id.clone(), opened);
         }
-        Ok(self.ledger.accounts[id].account.as_ref())
+        Ok(self.working_set.accounts[id].account.as_ref())
     }
 
     /// The inventory as the plan leaves it so far, with the revision of the plan's items.
     pub(crate) fn inventory(&self, id: &AccountId) -> &Inventory {
-        &self.ledger.accounts[id].inventory
+        &self.working_set.accounts[id].inventory
     }
 
     /// The inventory, which the plan then writes.
@@ -75,7 +75,7 @@ impl<V: View> Draft<'_, V> {
     }
 
     fn opened(&mut self, id: &AccountId) -> &mut Opened {
-        let opened = self.ledger.accounts.get_mut(id);
+        let opened = self.working_set.accounts.get_mut(id);
         opened.expect("an inventory is opened before it is used")
     }
 
@@ -83,7 +83,7 @@ impl<V: View> Draft<'_, V> {
     pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
         let Opened {
             stored, inventory, ..
-        } = &self.ledger.accounts[id];
+        } = &self.working_set.accounts[id];
         let count = |inventory: &Inventory| {
             inventory
                 .collections
@@ -103,11 +103,11 @@ impl<V: View> Draft<'_, V> {
 
     /// The row of an item, even if the item has expired or was deleted with its collection.
     pub(crate) fn item_row(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
-        if let Some(known) = self.ledger.items.get(key) {
+        if let Some(known) = self.working_set.items.get(key) {
             return Ok(known.clone());
         }
         let row = self.find::<kind::Item>(key)?;
-        self.ledger.items.insert(key.clone(), row.clone());
+        self.working_set.items.insert(key.clone(), row.clone());
         Ok(row)
     }
 
@@ -138,7 +138,7 @@ impl<V: View> Draft<'_, V> {
             && !key.place.is_internal()
             && self.is_held(key, &old)?
         {
-            self.ledger.held_bytes += item_bytes(&key.place, &old);
+            self.working_set.held_bytes += item_bytes(&key.place, &old);
             let ItemPlace {
                 collection,
                 key: name,
@@ -160,7 +160,7 @@ impl<V: View> Draft<'_, V> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
         let Opened {
             account, inventory, ..
-        } = &self.ledger.accounts[&key.account];
+        } = &self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
         // Only tokens can be deleted through the survivor. Other items went with the merge itself.
         let rules = self.ctx.realm.config.collections.get(&key.place.collection);
@@ -180,7 +180,7 @@ impl<V: View> Draft<'_, V> {
 
     /// The size of the copies that the plan keeps for legal holds.
     pub(crate) fn held_item_bytes(&self) -> u64 {
-        self.ledger.held_bytes
+        self.working_set.held_bytes
     }
 
     /// Adds an item of Holdfast's own, whose key was never used before.
@@ -245,8 +245,8 @@ impl<V: View> Draft<'_, V> {
                 self.grow(Payer::Caller(payer.clone()), usage);
             }
         }
-        self.ledger.items.insert(key.clone(), new);
-        self.ledger.written.insert(key.clone());
+        self.working_set.items.insert(key.clone(), new);
+        self.working_set.written.insert(key.clone());
     }
 
     /// Deletes the items of the collections that `chosen` accepts. Returns whether there were any.
@@ -283,7 +283,7 @@ impl<V: View> Draft<'_, V> {
         let is_late =
             |stored: &Inventory| stored.soonest.is_some_and(|time| time <= now) && stored.due > Some(now);
         doubt.unconfirmed_ms > 0
-            || (doubt.era > 0 && self.ledger.accounts[id].stored.as_ref().is_some_and(is_late))
+            || (doubt.era > 0 && self.working_set.accounts[id].stored.as_ref().is_some_and(is_late))
     }
 
     /// Makes sure that a pass over the account's items begins at this time, or some time after it.
@@ -322,13 +322,13 @@ impl<V: View> Draft<'_, V> {
     /// Writes the items, their inventories and their deadlines, and returns their events. `after`
     /// is the request's account after the plan.
     pub(crate) fn close_items(&mut self, after: &Account) -> Vec<ChangeEvent> {
-        let Ledger {
+        let WorkingSet {
             accounts,
             mut items,
             written,
             expiries,
             ..
-        } = std::mem::take(&mut self.ledger);
+        } = std::mem::take(&mut self.working_set);
         for key in written {
             let row = items.remove(&key).flatten().map(Row::Item);
             self.write_once(RowKey::Item(key), row);
