@@ -5,25 +5,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
-#[cfg(madsim)]
-pub use crate::v1::account_service_server;
-#[cfg(not(madsim))]
-pub use generated::account_service_server;
-
-/// AccountService's server, with [`Served`] responses for its gets. build/main.rs makes it.
-#[cfg(not(madsim))]
-#[allow(
-    missing_docs,
-    clippy::all,
-    clippy::large_futures,
-    clippy::too_many_lines,
-    rustdoc::all
-)]
-mod generated {
-    use super::Encoded;
-
-    include!(concat!(env!("OUT_DIR"), "/encoded_server.rs"));
-}
+pub use crate::server::{Served, account_service_server};
 
 /// The field in which these responses have their accounts.
 const ACCOUNTS: u32 = 1;
@@ -36,13 +18,6 @@ pub struct Encoded<R> {
     /// The other fields.
     pub rest: R,
 }
-
-/// What a handler of [`account_service_server`] returns.
-#[cfg(not(madsim))]
-pub type Served<R> = Encoded<R>;
-/// The simulated network needs the client's type.
-#[cfg(madsim)]
-pub type Served<R> = R;
 
 impl<R> From<R> for Encoded<R> {
     fn from(rest: R) -> Self {
@@ -62,10 +37,7 @@ impl<R: Message + Default> Encoded<R> {
 
     /// The response for [`account_service_server`].
     pub fn served(self) -> Served<R> {
-        #[cfg(madsim)]
-        return self.decoded();
-        #[cfg(not(madsim))]
-        self
+        crate::server::served(self)
     }
 }
 

@@ -16,12 +16,20 @@ mod generated;
 #[cfg(not(madsim))]
 mod item_limits;
 pub mod methods;
+#[cfg(not(madsim))]
+mod real_server;
 mod secrets;
+#[cfg(madsim)]
+mod simulated_server;
 #[cfg(test)]
 mod tests;
 
 pub use descriptors::{FILE_DESCRIPTOR_SET, TYPES};
 pub use generated::holdfast::{internal::v1 as internal, v1};
+#[cfg(not(madsim))]
+use real_server as server;
+#[cfg(madsim)]
+use simulated_server as server;
 
 /// The maximum number of items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 100;
@@ -29,6 +37,10 @@ pub const BATCH_ITEMS_MAX: usize = 100;
 /// The metadata with a cluster's ID. Each answer has it. A request that has it is refused by the
 /// nodes of any other cluster.
 pub const CLUSTER_KEY: &str = "holdfast-cluster";
+
+/// A header that nodes take like `authorization`. Some libraries of HTTP/2 send the whole value of
+/// `authorization` with every call, but that of other headers only once for a connection.
+pub const TOKEN_KEY: &str = "holdfast-authorization";
 
 /// Maximum size of a bearer token. All headers of a call in HTTP/2 may have 16 KiB together.
 pub const TOKEN_BYTES_MAX: usize = 12 << 10;

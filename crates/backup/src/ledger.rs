@@ -135,14 +135,8 @@ impl Ledger {
         }
     }
 
-    fn archive(&self) -> LogArchive {
+    pub(crate) fn archive(&self) -> LogArchive {
         LogArchive::in_directory(&self.place, self.directory.clone())
-    }
-
-    /// Deletes the files with the first entry, so that a judge can see whether that is noticed.
-    #[cfg(madsim)]
-    pub async fn lose_first_entry(&self) -> Result<(), BackupError> {
-        self.archive().delete(|file| file.first == 1).await
     }
 
     pub(crate) async fn end(&self) -> Result<Option<End>, BackupError> {

@@ -32,19 +32,6 @@ impl Workers {
     }
 }
 
-impl Default for Workers {
-    #[cfg(not(madsim))]
-    fn default() -> Self {
-        Workers::new(|work| tokio::task::spawn_blocking(work).map(drop))
-    }
-
-    /// A simulation has only one thread.
-    #[cfg(madsim)]
-    fn default() -> Self {
-        Workers::new(|work| async move { work() })
-    }
-}
-
 impl std::fmt::Debug for Workers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Workers")

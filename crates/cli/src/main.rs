@@ -26,14 +26,12 @@ use crate::terminal::exit::{self, Exit, Failure};
 
 /// The allocator of the whole process. RocksDB uses it, too, because jemalloc replaces the C
 /// library's `malloc`.
-#[cfg(not(madsim))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's options. By default it keeps freed memory for ten seconds or more. A node would then
 /// exceed its budget whenever its cache is refilled. Each thread also has a cache, which is kept
 /// small, because hundreds of threads may read files.
-#[cfg(not(madsim))]
 #[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
 #[unsafe(export_name = "malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 127] =

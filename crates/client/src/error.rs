@@ -11,6 +11,8 @@ use holdfast_api::v1;
 use holdfast_types::FieldViolation;
 use tonic::{Code, Status};
 
+use crate::transport::could_not_connect;
+
 /// Whether a failed mutation may have been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
@@ -170,26 +172,8 @@ fn timed_out(status: &Status) -> bool {
 
 /// Whether no service handled the request: the connection could not be opened, or the server
 /// rejected the method or the caller.
-#[cfg(not(madsim))]
 fn never_sent(status: &Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    matches!(
-        status.code(),
-        Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied
-    )
-}
-
-/// The simulator's errors have no cause. It uses this message only if a connection cannot be
-/// opened.
-#[cfg(madsim)]
-fn never_sent(status: &Status) -> bool {
-    status.message().contains("connection refused")
+    could_not_connect(status)
         || matches!(
             status.code(),
             Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied

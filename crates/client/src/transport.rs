@@ -1,6 +1,7 @@
 //! Creates the channel to an address. Only this file uses TLS, which the simulator does not
 //! support.
 
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::config::ClientConfig;
@@ -98,6 +99,20 @@ impl Connector {
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5)))
     }
+}
+
+/// Whether a call failed because its connection could not be opened.
+#[cfg(not(madsim))]
+pub(crate) fn could_not_connect(status: &Status) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
+    causes.any(|error| error.is::<tonic::ConnectError>())
+}
+
+/// The simulator's errors have no cause. It uses this message only if a connection cannot be
+/// opened.
+#[cfg(madsim)]
+pub(crate) fn could_not_connect(status: &Status) -> bool {
+    status.message().contains("connection refused")
 }
 
 fn invalid(address: &str, error: &dyn std::error::Error) -> InvalidEndpoint {

@@ -20,6 +20,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use holdfast_wire::internal::peer_service_server::PeerServiceServer;
 use openraft_rt::{
     AsyncRuntime, Instant, Mpsc, MpscReceiver, MpscSender, MpscWeakSender, Mutex, Oneshot, OneshotSender,
     OptionalSend, OptionalSync, TryRecvError, Watch, WatchReceiver, WatchSender, mpsc, watch,
@@ -29,6 +30,13 @@ use tokio::sync as tokio_sync;
 use tracing::Instrument;
 
 use crate::fatal::FatalSink;
+
+/// The generated server around a service on the peer port.
+#[cfg(not(madsim))]
+pub(crate) type PeerServerOf<S> = PeerServiceServer<S>;
+/// The simulator's server also names its interceptor.
+#[cfg(madsim)]
+pub(crate) type PeerServerOf<S> = PeerServiceServer<S, tonic::codegen::IdentityInterceptor>;
 
 tokio::task_local! {
     /// Receives a report if the current task panics.

@@ -11,18 +11,14 @@
 //! no other crate of Holdfast, and none of its messages contains a key.
 
 mod data_key;
-#[cfg(all(feature = "root", not(madsim)))]
-pub mod key_file;
 mod keyring;
 pub mod note;
 mod receipt_key;
 #[cfg(feature = "root")]
 mod root;
-#[cfg(all(feature = "root", madsim))]
-pub mod simulated;
 
 pub use data_key::{DataKey, Wrapped};
 pub use keyring::{Keyring, OpenError};
 pub use receipt_key::ReceiptKey;
 #[cfg(feature = "root")]
-pub use root::{RootKeyError, RootKeySource, RootKeys, Token};
+pub use root::*;

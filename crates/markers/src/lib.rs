@@ -15,6 +15,8 @@
 //! Each name marks one place in the workspace and looks like `log.written-not-synced`: the part of
 //! the system, then what happened. Planted bugs are an exception: their names have no dot, and one
 //! bug may be planted in several places. `tests/names.rs` checks this.
+//!
+//! [`sizes`] has the limits that are smaller in a simulation.
 #![forbid(unsafe_code)]
 
 #[cfg(all(feature = "planted", not(madsim)))]
@@ -22,6 +24,7 @@ compile_error!("bugs are planted in simulated builds only (RUSTFLAGS=\"--cfg mad
 
 #[cfg(madsim)]
 pub mod simulated;
+pub mod sizes;
 
 /// Records that this branch was taken.
 #[macro_export]

@@ -73,12 +73,10 @@ macro_rules! table {
     ) => {
         $(
             $(#[doc = $help])+
-            #[cfg_attr(madsim, allow(dead_code, reason = "a simulation does not have every metric"))]
             pub(crate) const $constant: &str = $name;
         )+
 
         /// Describes the metrics of this crate to the installed recorder, and sets counters to 0.
-        #[cfg_attr(madsim, allow(dead_code, reason = "a simulation has no recorder"))]
         $visibility fn $describe() {
             $(
                 // Each line of a help text begins with a space, which separates the lines. The

@@ -7,6 +7,10 @@
 //! `transport`, `node`, `shard`, `write`, `calls`, `members`, `streams`, `duties`, `observe`,
 //! `services`, `start`. Each begins with a description, and ARCHITECTURE.md has an overview.
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    madsim,
+    allow(dead_code, reason = "a simulation has no TLS, HTTP or exporters")
+)]
 
 mod base;
 mod calls;

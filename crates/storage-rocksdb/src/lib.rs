@@ -32,7 +32,6 @@
 //! then the engine refuses to open. If a log file ends cleanly but too early, RocksDB continues
 //! with the next one. `wal_gap.rs` looks for such gaps before RocksDB opens the store, and drops
 //! everything behind them.
-#![cfg(not(madsim))]
 
 mod ballast;
 mod blocking;

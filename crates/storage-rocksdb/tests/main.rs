@@ -2,7 +2,6 @@
 //!
 //! They are one program, because each program would compile and link the same generic code again.
 
-#![cfg(not(madsim))]
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
 mod cold_reads;

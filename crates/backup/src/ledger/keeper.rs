@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use holdfast_markers::sizes::LEDGER_FILE_ENTRIES;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
@@ -20,8 +21,6 @@ use super::{END, End, Ledger, has, missing, origin, stamp_of, unreadable};
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Format, Key, Keys, Trouble};
 
-/// Maximum number of entries in a file. A copy also checks about this many at most.
-const FILE_ENTRIES: u64 = if cfg!(madsim) { 2 } else { 50_000 };
 /// The most files that a copy checks.
 const READS_PER_COPY: usize = 16;
 /// The names that a copy lists on average, at most. A bucket returns as many in one answer.
@@ -135,7 +134,12 @@ impl Keeper {
     async fn check_some(&mut self, copying: &Copying<'_>) -> Result<(), BackupError> {
         let mut entries = 0;
         for _ in 0..READS_PER_COPY {
-            let Some(file) = self.unchecked.last().filter(|_| entries < FILE_ENTRIES).cloned() else {
+            let Some(file) = self
+                .unchecked
+                .last()
+                .filter(|_| entries < LEDGER_FILE_ENTRIES)
+                .cloned()
+            else {
                 break;
             };
             match copying.check(&file).await? {
@@ -332,8 +336,8 @@ impl Copying<'_> {
 
     async fn write_run(&self, first: u64, last: u64) -> Result<(), BackupError> {
         let time = self.log_clock.max(Stamp(stamp_of(self.view, last)?).millis());
-        for first in (first..=last).step_by(FILE_ENTRIES as usize) {
-            let last = last.min(first + FILE_ENTRIES - 1);
+        for first in (first..=last).step_by(LEDGER_FILE_ENTRIES as usize) {
+            let last = last.min(first + LEDGER_FILE_ENTRIES - 1);
             self.write(&LogFile {
                 first,
                 last,

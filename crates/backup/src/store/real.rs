@@ -1,14 +1,21 @@
-//! Real folders and buckets.
+//! Real folders and buckets, and the threads that work for them.
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use object_store::Error;
 
 use super::bucket::{self, Bucket};
 use super::folder::{self, Folder};
 use super::{Opened, Variables};
-use crate::BackupError;
 use crate::error::StoreError;
+use crate::{BackupError, Workers};
+
+impl Default for Workers {
+    fn default() -> Self {
+        Workers::new(|work| tokio::task::spawn_blocking(work).map(drop))
+    }
+}
 
 /// What holds the files.
 pub(super) enum Medium {

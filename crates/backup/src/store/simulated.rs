@@ -10,8 +10,8 @@ use object_store::path::Path;
 use parking_lot::Mutex;
 
 use super::{Opened, Variables};
-use crate::BackupError;
 use crate::error::{StoreError, Trouble};
+use crate::{BackupError, Ledger, Workers};
 
 /// The stores by place.
 static STORES: Mutex<BTreeMap<String, Arc<InMemory>>> = Mutex::new(BTreeMap::new());
@@ -56,5 +56,19 @@ impl Medium {
 
     pub(super) fn explain(&self, error: &Error) -> StoreError {
         StoreError::new(Trouble::Refused, error.to_string())
+    }
+}
+
+impl Default for Workers {
+    /// A simulation has only one thread.
+    fn default() -> Self {
+        Workers::new(|work| async move { work() })
+    }
+}
+
+impl Ledger {
+    /// Deletes the files with the first entry, so that a judge can see whether that is noticed.
+    pub async fn lose_first_entry(&self) -> Result<(), BackupError> {
+        self.archive().delete(|file| file.first == 1).await
     }
 }

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_markers::sizes::HOT_ROW_MARKS;
 use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::{AtOnce, Batch, Direction, EngineError, Op, Row, View};
 use holdfast_types::Family;
@@ -24,8 +25,6 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{Equivalent, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Number of marks. Each takes 8 bytes. The simulation has few, so that keys share them.
-const MARKS: usize = if cfg!(madsim) { 1 << 8 } else { 1 << 18 };
 /// Number of locks, each for a part of the marks.
 const LOCKS: usize = 64;
 /// Expected size of a row, for sizing the cache's tables.
@@ -122,7 +121,7 @@ impl HotRows {
         let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());
         HotRows {
             rows: Cache::with(expected, bytes, Weight, hasher, lifecycle),
-            marks: (0..MARKS).map(|_| AtomicU64::new(0)).collect(),
+            marks: (0..HOT_ROW_MARKS).map(|_| AtomicU64::new(0)).collect(),
             locks: std::array::from_fn(|_| Mutex::new(())),
             floors: Default::default(),
         }
@@ -130,7 +129,7 @@ impl HotRows {
 
     /// The mark of a key, and its lock.
     fn mark(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
-        let at = usize::try_from(hash(family, key) % MARKS as u64).unwrap_or_default();
+        let at = usize::try_from(hash(family, key) % HOT_ROW_MARKS as u64).unwrap_or_default();
         (&self.marks[at], &self.locks[at % LOCKS])
     }
 
@@ -394,7 +393,7 @@ mod tests {
         store.write("2");
         // Other keys take all marks.
         let mut others = Batch::default();
-        for key in 0..MARKS * 8 {
+        for key in 0..HOT_ROW_MARKS * 8 {
             others.delete(Family::Request, key.to_be_bytes().to_vec());
         }
         store.generation += 1;

@@ -7,14 +7,13 @@
 use std::time::Duration;
 
 use holdfast_markers::reached;
+use holdfast_markers::sizes::LARGE_STATE_BYTES;
 use holdfast_storage::engine::Usage;
 use holdfast_types::Family;
 use tokio::time::Instant;
 
 use crate::config::ConsensusConfig;
 
-/// A snapshot of a smaller state takes only seconds. Simulated states are tiny.
-const LARGE_STATE_BYTES: u64 = if cfg!(madsim) { 0 } else { 1 << 30 };
 /// The log may grow to the size of the state divided by this.
 const LOG_SHARE: u64 = 10;
 /// A member that makes no progress for this long gets a snapshot. The log has the rows of accounts

@@ -67,7 +67,7 @@ use crate::reads::barrier::Barrier;
 use crate::reads::leader_rounds::LeaderRounds;
 use crate::restore::applied_log::AppliedLog;
 use crate::restore::state_export::StateExport;
-use crate::runtime::timeout_at;
+use crate::runtime::{PeerServerOf, timeout_at};
 use crate::status::{
     Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, show_id,
 };
@@ -75,11 +75,7 @@ use crate::trace;
 use crate::type_config::{ApplyReply, EncodedCommand, TypeConfig};
 
 /// The service on the peer port, as tonic expects it.
-#[cfg(not(madsim))]
-pub type PeerServer = PeerServiceServer<PeerService>;
-/// The service on the peer port, as the simulator's tonic expects it.
-#[cfg(madsim)]
-pub type PeerServer = PeerServiceServer<PeerService, tonic::codegen::IdentityInterceptor>;
+pub type PeerServer = PeerServerOf<PeerService>;
 
 /// A handle to the group. Cheap to clone; the group runs until [`Group::shutdown`].
 #[derive(Clone)]

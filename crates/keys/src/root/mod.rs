@@ -10,6 +10,10 @@
 #[cfg(not(madsim))]
 mod command;
 mod error;
+#[cfg(not(madsim))]
+pub mod key_file;
+#[cfg(madsim)]
+pub mod simulated;
 mod source;
 #[cfg(test)]
 #[cfg(not(madsim))]
@@ -153,6 +157,25 @@ impl<'s> Attempt<'s> {
     }
 }
 
+/// The field that is wrong for the address of the source's transit server, and why.
+#[cfg(not(madsim))]
+fn transit_problem(source: &RootKeySource) -> Option<(&'static str, String)> {
+    match transit::Address::parse(source.transit_url.as_deref()?) {
+        Err(why) => Some(("transit_url", why.to_owned())),
+        Ok(address) if !address.is_loopback && source.transit_token_file.is_none() => {
+            let why = "is needed for a server on another machine";
+            Some(("transit_token_file", why.to_owned()))
+        }
+        Ok(_) => None,
+    }
+}
+
+/// A simulation has no transit servers.
+#[cfg(madsim)]
+fn transit_problem(_source: &RootKeySource) -> Option<(&'static str, String)> {
+    None
+}
+
 enum Opened {
     Versions(Versions),
     #[cfg(not(madsim))]
@@ -165,7 +188,7 @@ impl Opened {
             return Err(Cause::lasting(format!("{field}: {why}")));
         }
         #[cfg(madsim)]
-        return crate::simulated::read(source).map(Opened::Versions);
+        return simulated::read(source).map(Opened::Versions);
         #[cfg(not(madsim))]
         match &source.command {
             Some(words) => text::parse(&command::run(words, command::TIME_MAX).await?).map(Opened::Versions),

@@ -67,14 +67,7 @@ impl RootKeySource {
                 _ => {}
             }
         }
-        #[cfg(not(madsim))]
-        match self.transit_url.as_deref().map(super::transit::Address::parse) {
-            Some(Err(why)) => add("transit_url", why),
-            Some(Ok(address)) if !address.is_loopback && self.transit_token_file.is_none() => {
-                add("transit_token_file", "is needed for a server on another machine");
-            }
-            _ => {}
-        }
+        problems.extend(super::transit_problem(self));
         problems
     }
 

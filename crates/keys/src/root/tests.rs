@@ -11,7 +11,6 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::key_file;
 
 fn file(path: &Path) -> RootKeySource {
     RootKeySource {

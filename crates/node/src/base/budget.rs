@@ -6,38 +6,27 @@
 //!
 //! The width is unlimited on an idle node. `steering` lowers it when requests take longer than
 //! usual, or when compaction falls behind. Each kind of work has a [`Lane`] with a minimum width,
-//! so none starves. Steps compute on `threads` of their own. An *urgent* step stands outside the
+//! so none starves. Steps compute on threads of their own. An *urgent* step stands outside the
 //! budget: requests have caused it, so it gets the same rights.
 
 mod lane;
 mod steering;
-#[cfg(not(madsim))]
-mod threads;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use holdfast_markers::sizes::STEP_ACCOUNTS;
 use parking_lot::Mutex;
 
 use self::lane::Meter;
 pub(crate) use self::lane::{Lane, Turn};
 use self::steering::Latencies;
 pub(crate) use self::steering::{Conditions, PERIOD, Steering};
-#[cfg(not(madsim))]
-use self::threads::Threads;
-#[cfg(not(madsim))]
-pub(crate) use self::threads::give_way;
+pub(crate) use crate::base::host::give_way;
+use crate::base::host::{self, Threads};
 use crate::base::lifecycle::Tasks;
-
-/// The accounts that a step writes at a width of 1, and the range of that number. A simulation has
-/// few accounts, and must need several steps nevertheless.
-const STEP_ACCOUNTS: (f64, [usize; 2]) = if cfg!(madsim) {
-    (6.0, [2, 256])
-} else {
-    (96.0, [16, 256])
-};
 
 /// The part of the cores that exports may have beside requests. Sending their rows takes more CPU
 /// time outside the steps, and delays requests before their latency is measured.
@@ -88,12 +77,7 @@ impl Budget {
     /// Starts the threads. `worker_threads` is the setting with this name. Computations in progress
     /// count as `tasks`, so that a stop of the node waits for them.
     pub(crate) fn start(worker_threads: usize, tasks: Tasks) -> Self {
-        let cores = match worker_threads {
-            // A simulated run must be the same on each machine.
-            _ if cfg!(madsim) => 4,
-            0 => std::thread::available_parallelism().map_or(1, usize::from),
-            threads => threads,
-        };
+        let cores = host::cores(worker_threads);
         Budget {
             width: f64::INFINITY.to_bits().into(),
             used: Mutex::new(Meter::new()),
@@ -163,24 +147,5 @@ impl Budget {
         let (task, result) = step.remote_handle();
         tokio::spawn(task);
         result.await
-    }
-}
-
-#[cfg(madsim)]
-pub(crate) fn give_way() {}
-
-/// A simulation has only one thread, so callers compute in place.
-#[cfg(madsim)]
-struct Threads;
-
-#[cfg(madsim)]
-impl Threads {
-    fn start(_cores: usize, _tasks: Tasks) -> Self {
-        Threads
-    }
-
-    async fn run<S, T>(&self, _: Priority, mut state: S, compute: impl FnOnce(&mut S) -> T) -> (S, T) {
-        let result = compute(&mut state);
-        (state, result)
     }
 }

@@ -75,10 +75,6 @@ impl Lifecycle {
     /// Waits until the node should tell its connected clients to leave: when a drain begins, or
     /// when the node stops. During a drain it returns after `again` at the latest, so that clients
     /// that have connected since are told, too.
-    #[cfg_attr(
-        madsim,
-        allow(dead_code, reason = "a simulated connection is not told to end")
-    )]
     pub(crate) async fn clients_should_leave(&self, again: Duration) {
         if self.phase() == Phase::Draining {
             // Clients should leave in both cases: after the pause, and when the node stops.

@@ -10,7 +10,6 @@ use crate::base::trace::SpanIds;
 
 /// A request that has ended.
 #[derive(Debug)]
-#[cfg_attr(madsim, allow(dead_code, reason = "a simulated node exports no traces"))]
 pub(crate) struct RequestSpans {
     /// 32 hex digits.
     pub(crate) trace_id: String,
@@ -28,7 +27,6 @@ pub(crate) struct RequestSpans {
 
 impl RequestSpans {
     /// The number of spans.
-    #[cfg_attr(madsim, allow(dead_code, reason = "a simulated node exports no traces"))]
     pub(crate) fn count(&self) -> usize {
         1 + self.steps.ended.len()
     }

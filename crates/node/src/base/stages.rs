@@ -71,7 +71,6 @@ impl Stage {
 
 /// A stage from its beginning to its end. Each step of an exported request is a span.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[cfg_attr(madsim, allow(dead_code, reason = "a simulated node exports no traces"))]
 pub(crate) struct Step {
     pub(crate) stage: Stage,
     pub(crate) span_id: u64,
@@ -83,7 +82,6 @@ pub(crate) struct Step {
 
 /// The steps of a request, in their order.
 #[derive(Debug)]
-#[cfg_attr(madsim, allow(dead_code, reason = "a simulated node exports no traces"))]
 pub(crate) struct Steps {
     /// When the request began.
     since: Instant,

@@ -66,7 +66,6 @@ pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), 
 
 /// Refuses a request for the console or the metrics, if their port knows its callers. They show the
 /// same as GetOverview, so they need the same role.
-#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
 pub(crate) fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Status> {
     let is_guarded = calls.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
     let tls = calls.node.tls.as_ref().filter(|_| is_guarded);

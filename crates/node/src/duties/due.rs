@@ -13,6 +13,7 @@ use holdfast_accounts::{DueAction, Lifecycle, Operation, Request};
 use holdfast_keys::Keyring;
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
+use holdfast_markers::sizes::DUE_MAX;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::due::{DueRow, dues_until};
@@ -30,8 +31,6 @@ use crate::calls::{Calls, audit};
 use crate::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use crate::write::{self, Answer, proposal};
 
-/// Maximum number of due changes that are read at once. A simulation must need several reads too.
-const DUE_MAX: usize = if cfg!(madsim) { 4 } else { 10_000 };
 /// Number of due changes in one log entry.
 const TOGETHER: usize = 32;
 /// Number of due changes that a thread reads at a time. Handing each over would cost more than its

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | near the steady time | follows them |
 //! | ahead, after a start of all nodes | follows at once, and records the leap as unconfirmed |
-//! | ahead, after a leap that it saw | does the same after [`IGNORED`], because a paused machine's monotonic clock stops |
+//! | ahead, after a leap that it saw | does the same after [`LEAP_IGNORED`], because a paused machine's monotonic clock stops |
 //! | behind, within an unconfirmed leap | sets the log clock back |
 //! | further behind | goes on in steady time, and holds back what they have not reached |
 //!
@@ -15,6 +15,7 @@ use std::time::Duration;
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_backup::time_text;
 use holdfast_machine::Body;
+use holdfast_markers::sizes::{LEAP_IGNORED, TIME_SERVER_WAIT_MS};
 use holdfast_markers::{planted, reached};
 use holdfast_storage::schema::{self, Record, clock::Clock};
 use holdfast_types::{Correction, Feature, Millis, Stamp, span_text};
@@ -32,10 +33,6 @@ use crate::write::{Writer, feature_level};
 
 /// While changes wait, the log clock may be behind by this much before it gets an entry of its own.
 const TICK_WHILE_BUSY: Duration = Duration::from_secs(10);
-/// For how long a leap of running clocks is ignored.
-const IGNORED: Duration = Duration::from_secs(if cfg!(madsim) { 30 } else { 300 });
-/// How long a time server gets to correct the clocks after a start, milliseconds.
-const WAIT_MS: u64 = if cfg!(madsim) { 60_000 } else { 900_000 };
 /// Only an operator confirms a longer outage than this, milliseconds.
 const OUTAGE_MS_MAX: u64 = 86_400_000;
 
@@ -63,7 +60,7 @@ pub(crate) async fn keep(writer: &Writer) -> Result<(), Failure> {
     let now = Situation::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
     let (apart, _) = shard.node.steady_time.apart_since(now.log);
-    let has_lasted = steady.leap_ms() > 0 && apart >= IGNORED && now.wall() <= Stamp::TIME_MAX;
+    let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.leap(!steady.is_witnessed).await
     } else if now.can_return() && shard.has(Feature::ClockCorrection) {
@@ -228,7 +225,7 @@ impl<'s> Situation<'s> {
 /// When an outage of this length confirms itself. 0: only an operator confirms it.
 fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
     match outage_ms <= OUTAGE_MS_MAX {
-        true => wall.plus(WAIT_MS).0,
+        true => wall.plus(TIME_SERVER_WAIT_MS).0,
         false => 0,
     }
 }
@@ -256,7 +253,7 @@ pub(crate) fn condition(shard: &Shard) -> Option<Condition> {
              so nothing expires or is purged early. If the wall clocks are wrong, correct them. If they are right, \
              {COMMAND}",
             span_text(steady.leap_ms()),
-            span_text(IGNORED.as_millis() as u64)
+            span_text(LEAP_IGNORED.as_millis() as u64)
         )
     } else if record.unconfirmed_ms > 0 {
         let or_wait = match record.confirm_time_ms {

@@ -127,7 +127,6 @@ pub(crate) async fn keep_up_to_date(observer: Arc<Observer>, health: Health) {
 
 /// The node's state for the HTTP endpoint.
 #[derive(Clone)]
-#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
 pub(crate) struct NodeProbe {
     observer: Arc<Observer>,
     newest: Arc<Newest>,

@@ -87,10 +87,8 @@ pub(crate) async fn of_cluster(
 
 /// The newest overview as JSON, without and with the history.
 #[derive(Debug, Default)]
-#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
 pub(crate) struct Newest([Mutex<Option<(Instant, Bytes)>>; 2]);
 
-#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
 impl Newest {
     /// The overview, as GetOverview returns it with JSON. Callers at the same time share one.
     pub(crate) async fn json(&self, observer: &Observer, with_history: bool) -> Result<Bytes, String> {

@@ -2,6 +2,8 @@
 
 use tokio::time::Instant;
 
+use crate::base::host;
+
 /// `/proc` counts CPU time in these parts of a second, whatever the kernel's own tick is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -17,10 +19,6 @@ pub(super) struct Process {
 impl Process {
     /// The next measurement.
     pub(super) fn measure(self) -> Self {
-        // Simulated nodes share a process, and must not depend on it.
-        if cfg!(madsim) {
-            return self;
-        }
         let ticks = cpu_ticks();
         Process {
             memory_bytes: resident_bytes(),
@@ -33,13 +31,13 @@ impl Process {
 }
 
 fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let status = host::process_file("status")?;
     let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
     Some(kib.parse::<u64>().ok()? << 10)
 }
 
 fn cpu_ticks() -> Option<u64> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let stat = host::process_file("stat")?;
     // The fields `utime` and `stime`. The program's name before them may contain spaces.
     let times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
     times.map(|ticks| ticks.parse::<u64>().ok()).sum()

@@ -36,6 +36,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, Stream, StreamExt};
 use holdfast_api::methods;
+use holdfast_markers::sizes::IMPORT_JOB_ITEMS_MAX;
 use holdfast_markers::{crash_point, reached};
 use holdfast_types::{Feature, FieldViolation, Millis, Rejection};
 use holdfast_wire::convert::import;
@@ -74,13 +75,11 @@ const CHECKPOINT: Duration = Duration::from_secs(1);
 const RESERVE: u64 = 20_000;
 /// Maximum number of items in one message.
 const BATCH_ITEMS_MAX: usize = 1_000;
-/// Maximum number and size of the items of a job. A larger item is sent alone. Simulated imports
-/// are short, and must have several jobs nevertheless.
-const TOGETHER_ITEMS_MAX: usize = if cfg!(madsim) { 4 } else { 256 };
+/// Maximum size of the items of a job. A larger item is sent alone.
 const TOGETHER_BYTES_MAX: usize = 512 * 1024;
 /// While other jobs are in progress, another one begins only with this many items, or if it is
 /// full. Each job waits for a commit of its own, so small ones would make an import slow.
-const TOGETHER_ITEMS_MIN: usize = TOGETHER_ITEMS_MAX / 2;
+const TOGETHER_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
 /// An answer takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.
 const ANSWER_BYTES: usize = 1024 * 1024;
@@ -328,7 +327,7 @@ impl<'o> Import<'o> {
     fn has_room(&self) -> bool {
         if self.is_together() {
             // These items will be the next job.
-            return self.waiting.len() < TOGETHER_ITEMS_MAX && self.waiting_bytes < TOGETHER_BYTES_MAX;
+            return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < TOGETHER_BYTES_MAX;
         }
         self.waiting.is_empty() && self.window_left() > 0
     }
@@ -360,7 +359,7 @@ impl<'o> Import<'o> {
             return None;
         }
         let birth = birth_of(&self.state, first.index);
-        let items_max = TOGETHER_ITEMS_MAX.min(self.window_left());
+        let items_max = IMPORT_JOB_ITEMS_MAX.min(self.window_left());
         let mut next = Next::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();

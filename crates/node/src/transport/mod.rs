@@ -70,7 +70,6 @@ pub(crate) use token::Token;
 
 /// The identity that a client shows when it connects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[cfg_attr(madsim, allow(dead_code, reason = "there are no certificates in simulation"))]
 pub(crate) enum Shown {
     /// A certificate with this name.
     Name(String),
@@ -107,7 +106,6 @@ impl Presented {
 
 /// When the first certificate of a file expires.
 #[derive(Debug, Clone)]
-#[cfg_attr(madsim, allow(dead_code, reason = "there are no certificates in simulation"))]
 pub(crate) struct Expiry {
     /// The setting in `[tls]` that names the file.
     pub(crate) setting: &'static str,
@@ -141,7 +139,6 @@ impl Expiry {
 
 /// The result of reading the certificate files again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[cfg_attr(madsim, allow(dead_code, reason = "there are no certificates in simulation"))]
 pub(crate) enum Reread {
     /// The certificates in use are those in the files.
     Unchanged,
@@ -197,7 +194,6 @@ impl Readiness {
 }
 
 /// The node's state for the HTTP endpoint.
-#[cfg_attr(madsim, allow(dead_code, reason = "there is no HTTP in simulation"))]
 pub(crate) trait Probe: Clone + Send + Sync + 'static {
     /// The failure that ends this node, if there is one.
     fn fatal(&self) -> Option<String>;
@@ -211,7 +207,6 @@ pub(crate) trait Probe: Clone + Send + Sync + 'static {
 
 /// A socket or a certificate cannot be set up. The message says which one, and what to do.
 #[derive(Debug, thiserror::Error)]
-#[cfg_attr(madsim, allow(dead_code, reason = "a simulated port is never taken"))]
 pub(crate) enum TransportError {
     /// The node cannot listen on a port.
     #[error("cannot listen on {address}: {message}")]

@@ -5,10 +5,11 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::{Expire, ExpiryKey};
+use holdfast_markers::sizes::STEP_ITEMS_MAX;
 use holdfast_types::{AccountId, Family, ItemPlace, Realm, RowKind, Stamp};
 
 use super::cursor::Cursor;
-use super::item::{self, STEP_BYTES_MAX, STEP_ITEMS_MAX};
+use super::item::{self, STEP_BYTES_MAX};
 use super::{Damaged, bytes, credential, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;

@@ -11,8 +11,8 @@ use holdfast_types::{
     Stamp, Tally,
 };
 
+pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{Census, KeyRange, Scanned, Scope, census_step, inventory, next_move, scan, tidy_step};
-pub(super) use self::scan::{STEP_BYTES_MAX, STEP_ITEMS_MAX};
 use super::{Damaged, account, bytes, credential, message};
 use crate::proto;
 

@@ -12,6 +12,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Mutation, Write};
+use holdfast_markers::sizes::PURGE_ROWS_MAX;
 use holdfast_types::{Deletion, Erasure, Family, Feature, Realm, RealmNumber, Role, RowKind};
 
 use super::change::ChangeLog;
@@ -21,9 +22,6 @@ use super::slotted::{self, Met};
 use super::{SHARD, access, account, consumer, ledger, realm};
 use crate::engine::{EngineError, View};
 use crate::proto;
-
-/// The most rows that a step visits.
-const ROWS_MAX: usize = if cfg!(madsim) { 8 } else { 512 };
 
 /// A part of the keys in which a realm has rows.
 #[derive(Clone, Copy)]
@@ -129,7 +127,9 @@ pub fn step(
         Some(Region::Prefixed(RowKind::Consumer)) if remains.is_some() => (Family::Meta, Ok(Vec::new())),
         Some(&Region::Slotted(family)) => (
             family,
-            slotted::scan(view, family, realm, after).take(ROWS_MAX).collect(),
+            slotted::scan(view, family, realm, after)
+                .take(PURGE_ROWS_MAX)
+                .collect(),
         ),
         Some(&Region::Prefixed(kind)) => {
             let first = |realm: u32| Bytes::from([&kind.prefix(SHARD)[..], &realm.to_be_bytes()].concat());
@@ -137,12 +137,12 @@ pub fn step(
             let rows = Cursor::new(view, kind.family(), from, Bound::Excluded(first(realm.0 + 1)));
             (
                 kind.family(),
-                rows.take(ROWS_MAX).map(|row| row.map(Met::Own)).collect(),
+                rows.take(PURGE_ROWS_MAX).map(|row| row.map(Met::Own)).collect(),
             )
         }
     };
     let rows = rows?;
-    match rows.get(ROWS_MAX - 1) {
+    match rows.get(PURGE_ROWS_MAX - 1) {
         Some(Met::Own((key, _)) | Met::Foreign(key)) => progress.after = Some(key.clone()),
         None => progress.region += 1,
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_accounts::{DueAction, Versioned, find_person};
 use holdfast_machine::{Guard, Mutation, layout};
+use holdfast_markers::sizes::REDACTION_ROWS_MAX;
 use holdfast_types::{
     AccountId, AccountState, AuditKind, Bucket, Millis, Realm, RealmNumber, RowKind, Stamp,
 };
@@ -20,9 +21,7 @@ use super::{RowView, SHARD, bytes, due, ledger, message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
-/// The most rows that a step reads.
-const ROWS_MAX: usize = if cfg!(madsim) { 64 } else { 512 };
-/// A step also ends once it has read this much.
+/// A step ends early once it has read this much.
 const BYTES_MAX: usize = 256 * 1024;
 
 /// How far the scan has come.
@@ -66,7 +65,7 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
             step.extend(row::replace(kind, found.0.clone(), stamp, value));
         }
         read_bytes += found.1.len();
-        if count >= ROWS_MAX || read_bytes >= BYTES_MAX {
+        if count >= REDACTION_ROWS_MAX || read_bytes >= BYTES_MAX {
             progress.ranges.push((kind, Bound::Excluded(found.0), end));
             break;
         }

@@ -19,6 +19,7 @@ use holdfast_accounts::{ClaimState, Versioned};
 use holdfast_keys::Keyring;
 use holdfast_machine::{Expect, Mutation, envelope};
 use holdfast_markers::planted;
+use holdfast_markers::sizes::{VISIT_ROWS_MAX, VISIT_WRITES_MAX};
 use holdfast_types::{CaseId, Erasure, Family, Feature, Millis, Realm, RealmNumber, RowKind, Slot};
 
 use super::cursor::Cursor;
@@ -36,10 +37,7 @@ const FAMILIES: [Family; 4] = [
 ];
 /// The time from the end of a visit to the next one.
 const PAUSE_MS: u64 = 7 * 86_400_000;
-/// The most rows that a step reads, and the most that it writes.
-const ROWS_MAX: usize = if cfg!(madsim) { 32 } else { 4_096 };
-const WRITES_MAX: usize = if cfg!(madsim) { 4 } else { 128 };
-/// A step also ends once it has read this much.
+/// A step ends early once it has read this much.
 const BYTES_MAX: usize = 1024 * 1024;
 
 /// How far the visit has come.
@@ -167,7 +165,10 @@ impl Step<'_> {
                 _ => self.secret(family, &found)?,
             }
             read_bytes += found.1.len();
-            if count >= ROWS_MAX || self.mutation.guards.len() >= WRITES_MAX || read_bytes >= BYTES_MAX {
+            if count >= VISIT_ROWS_MAX
+                || self.mutation.guards.len() >= VISIT_WRITES_MAX
+                || read_bytes >= BYTES_MAX
+            {
                 let slot = found.0.get(2..4).and_then(|slot| slot.try_into().ok());
                 self.visit.slot = slot.map_or(0, u16::from_be_bytes).into();
                 return Ok(Some(found.0));

@@ -10,13 +10,14 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_backup::{
     BackupError, Continuation, Encryption, Examined, Key, LogArchive, Manifest, Place, scheduled_name,
 };
+use holdfast_markers::sizes;
 use holdfast_types::Millis;
 use tokio::time::Instant;
 
 /// Number of headers of log files that are read at the same time.
 const READS: usize = 16;
 /// How far the log is examined is stored after this many files.
-const EXAMINED_FILES: usize = if cfg!(any(test, madsim)) { 2 } else { 1_000 };
+const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES };
 /// A backup that is further in the future than this was made while the clocks were wrong.
 const AHEAD_MS_MAX: u64 = 300_000;
 /// Pause between two lists of the whole archive.

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use holdfast_accounts::{Request, Versioned};
 use holdfast_consensus::ProposeError;
 use holdfast_machine::{Body, Command, Evaluated, Mutation, Reply, Sequenced, State, add_row, envelope};
+use holdfast_markers::sizes::ROUND_REQUESTS;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::proposed::{Replaced, Written};
@@ -30,10 +31,6 @@ const ENTRY_BYTES: usize = 512 * 1024;
 /// again. A small request may rewrite a record of a MiB, so a job's rows may be far larger than
 /// its message. If members could not receive an entry, nothing after it would be committed either.
 const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// While other entries are in progress, an entry is proposed only once it has this many requests.
-/// The work that each entry causes on all members takes about as long as ten requests. Simulated
-/// clusters have few clients, and must have several entries in progress nevertheless.
-const ROUND_REQUESTS: usize = if cfg!(madsim) { 1 } else { 32 };
 /// Number of requests that are taken before other tasks may use the thread. Each takes some 30 µs
 /// if it must be evaluated again.
 const TURN: usize = 32;

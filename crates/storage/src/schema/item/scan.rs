@@ -6,6 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_tidying};
 use holdfast_keys::Keyring;
+use holdfast_markers::sizes::STEP_ITEMS_MAX;
 use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, Moving, Realm, RowKind};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
@@ -13,9 +14,7 @@ use crate::engine::{Direction, EngineError, View};
 use crate::schema::slotted::{self, Met};
 use crate::schema::{RowView, clock, credential, row};
 
-/// Maximum number of items in one step. It is small, because other writes wait for the step. It is
-/// smaller in a simulation, so that accounts with few items need several steps.
-pub(crate) const STEP_ITEMS_MAX: usize = if cfg!(madsim) { 2 } else { 128 };
+/// Maximum size of the items in one step.
 pub(crate) const STEP_BYTES_MAX: u64 = 256 * 1024;
 /// A step also ends once its scan has read this much.
 const SCAN_BYTES_MAX: u64 = 1024 * 1024;

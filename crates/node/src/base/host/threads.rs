@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-use super::Priority;
+use crate::base::budget::Priority;
 use crate::base::lifecycle::Tasks;
 
 /// By how much the nice value of threads with a low priority is higher. With 10, such a thread gets
@@ -49,14 +49,14 @@ pub(crate) fn give_way() {
 type Piece = Box<dyn FnOnce() + Send>;
 
 /// They end when this is dropped.
-pub(super) struct Threads {
+pub(crate) struct Threads {
     low: mpsc::Sender<Piece>,
     normal: mpsc::Sender<Piece>,
     tasks: Tasks,
 }
 
 impl Threads {
-    pub(super) fn start(cores: usize, tasks: Tasks) -> Self {
+    pub(crate) fn start(cores: usize, tasks: Tasks) -> Self {
         Threads {
             low: start_threads("holdfast-low", cores, NICE),
             normal: start_threads("holdfast-bulk", cores, 0),
@@ -65,7 +65,7 @@ impl Threads {
     }
 
     /// Lends `state` to a thread that reads a piece. Returns the state and the result.
-    pub(super) async fn run<S, T>(
+    pub(crate) async fn run<S, T>(
         &self,
         priority: Priority,
         mut state: S,

@@ -1,0 +1,59 @@
+//! The sizes and times that are smaller in a simulation.
+//!
+//! A simulated run is short, and has few accounts and clients. With the real values, it would never
+//! need a second step, file or entry.
+
+use std::time::Duration;
+
+const fn real_or_simulated<T: Copy>(real: T, simulated: T) -> T {
+    if cfg!(madsim) { simulated } else { real }
+}
+
+/// Maximum number of items in one step of a scan or of expiry. It is small, because other writes
+/// wait for the step.
+pub const STEP_ITEMS_MAX: usize = real_or_simulated(128, 2);
+
+/// The most rows that a step of a realm's purge visits.
+pub const PURGE_ROWS_MAX: usize = real_or_simulated(512, 8);
+
+/// The most rows that a step of a redaction reads.
+pub const REDACTION_ROWS_MAX: usize = real_or_simulated(512, 64);
+
+/// The most rows that a step of a visit reads.
+pub const VISIT_ROWS_MAX: usize = real_or_simulated(4_096, 32);
+
+/// The most rows that a step of a visit writes.
+pub const VISIT_WRITES_MAX: usize = real_or_simulated(128, 4);
+
+/// Number of marks in the cache of hot rows. Each takes 8 bytes. The simulation has few, so that
+/// keys share them.
+pub const HOT_ROW_MARKS: usize = real_or_simulated(1 << 18, 1 << 8);
+
+/// A snapshot of a smaller state takes only seconds.
+pub const LARGE_STATE_BYTES: u64 = real_or_simulated(1 << 30, 0);
+
+/// Maximum number of entries in a file of the ledger of erasures. A copy also checks about this
+/// many at most.
+pub const LEDGER_FILE_ENTRIES: u64 = real_or_simulated(50_000, 2);
+
+/// The accounts that a step of bulk work writes at a width of 1, and the range of that number.
+pub const STEP_ACCOUNTS: (f64, [usize; 2]) = real_or_simulated((96.0, [16, 256]), (6.0, [2, 256]));
+
+/// While other log entries are in progress, an entry is proposed only once it has this many
+/// requests. The work that each entry causes on all members takes about as long as ten requests.
+pub const ROUND_REQUESTS: usize = real_or_simulated(32, 1);
+
+/// Maximum number of items in one job of an import.
+pub const IMPORT_JOB_ITEMS_MAX: usize = real_or_simulated(256, 4);
+
+/// Maximum number of due changes that are read at once.
+pub const DUE_MAX: usize = real_or_simulated(10_000, 4);
+
+/// For how long a leap of running clocks is ignored.
+pub const LEAP_IGNORED: Duration = Duration::from_secs(real_or_simulated(300, 30));
+
+/// How long a time server gets to correct the clocks after a start, milliseconds.
+pub const TIME_SERVER_WAIT_MS: u64 = real_or_simulated(900_000, 60_000);
+
+/// How far the archived log is examined is stored after this many files.
+pub const EXAMINED_FILES: usize = real_or_simulated(1_000, 2);
