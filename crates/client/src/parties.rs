@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_api::CLUSTER_KEY;
+use holdfast_api::{CLUSTER_KEY, TOKEN_KEY};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Code, Response, Status};
 
@@ -62,7 +62,7 @@ impl Parties {
                     Outcome::NotApplied,
                 )
             };
-            request.insert("authorization", token.header().map_err(missing)?);
+            request.insert(TOKEN_KEY, token.header().map_err(missing)?);
         }
         if let Some(caller) = &self.caller {
             request.insert("holdfast-caller", caller.clone());

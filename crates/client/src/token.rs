@@ -54,7 +54,7 @@ impl TokenSource {
         }
     }
 
-    /// The value of the header `authorization`.
+    /// The value of the header [`holdfast_api::TOKEN_KEY`].
     pub(crate) fn header(&self) -> Result<Header, String> {
         let mut last = self.last.lock();
         match &*last {
@@ -88,9 +88,7 @@ fn header(text: &str) -> Result<Header, String> {
     let header = Header::try_from(format!("Bearer {token}"))
         .ok()
         .filter(|_| is_token);
-    let mut header = header.ok_or_else(|| {
-        format!("it must be 1 to {TOKEN_BYTES_MAX} letters, digits and `-_.`, without quotes")
-    })?;
-    header.set_sensitive(true);
-    Ok(header)
+    // Not marked as sensitive, because HTTP/2 would then send it in full with every call.
+    header
+        .ok_or_else(|| format!("it must be 1 to {TOKEN_BYTES_MAX} letters, digits and `-_.`, without quotes"))
 }

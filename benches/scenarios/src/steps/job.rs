@@ -15,6 +15,14 @@ use crate::regions::Region;
 use crate::task::{Signals, block_on};
 use crate::usage::{Meter, Used};
 
+/// Whether the nodes' issuer has signed a bearer token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Token {
+    Good,
+    Forged,
+}
+
 /// A load, or the creation of accounts if the options have no workload. With `prepare`, the job
 /// records the first logins of that many accounts instead.
 pub(crate) struct Job<'a> {
@@ -33,8 +41,8 @@ pub(crate) struct Job<'a> {
     pub(crate) region: Option<Region>,
     /// How old the state may be that reads see.
     pub(crate) staleness: Option<Duration>,
-    /// Whether the clients have a token instead of a certificate.
-    pub(crate) has_token: bool,
+    /// What the clients have instead of a certificate.
+    pub(crate) token: Option<Token>,
     /// Where each operation is reported.
     pub(super) trace: Option<Sender<Ended>>,
     pub(super) meter: Meter,

@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use holdfast_bench::{Distribution, Ended, Measurement, Options, Workload};
 use serde::Deserialize;
 
-use super::job::{Done, Job};
+use super::job::{Done, Job, Token};
 use super::{Beside, Step, Turn};
 use crate::cluster::Nodes;
 use crate::items::{Items, VALUE_BYTES};
@@ -67,8 +67,7 @@ pub(crate) struct Load {
     /// Holdfast's reads accept a state of this age.
     stale_ms: Option<u64>,
     /// Call with a token instead of a certificate. This needs `tuning.tls`.
-    #[serde(default)]
-    token: bool,
+    token: Option<Token>,
     /// The stores that cannot do this.
     #[serde(default)]
     pub(super) except: Vec<&'static dyn System>,
@@ -415,7 +414,7 @@ impl Turn<'_> {
         let limit = load.and_then(|load| load.limit);
         let region = load.and_then(|load| load.region);
         let staleness = load.and_then(|load| load.stale_ms).map(Duration::from_millis);
-        let has_token = load.is_some_and(|load| load.token);
+        let token = load.and_then(|load| load.token);
         let has_events = load.is_some_and(|load| !load.during.is_empty());
         Ok(move |signals: &Signals| {
             let job = Job {
@@ -427,7 +426,7 @@ impl Turn<'_> {
                 limit,
                 region,
                 staleness,
-                has_token,
+                token,
                 trace: trace.clone(),
                 meter: meter.clone(),
                 signals,

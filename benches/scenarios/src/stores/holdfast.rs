@@ -15,7 +15,7 @@ use holdfast_local::{Endpoint, Layout, LocalNode, ROOT_KEY_TABLE, client_command
 use super::System;
 use crate::cluster::Site;
 use crate::regions::Region;
-use crate::steps::job::{Done, Job};
+use crate::steps::job::{Done, Job, Token};
 use crate::task::{POLL, as_if_remote, block_on};
 use crate::usage::allocated_where;
 
@@ -134,10 +134,14 @@ impl System for Holdfast {
                 ..v1::Consistency::default()
             });
         }
-        let (region, has_token) = (job.region, job.has_token);
+        let (region, token) = (job.region, job.token);
+        if token == Some(Token::Forged) {
+            as_if_remote()?;
+            options.attempts_max = Some(1);
+        }
         let connect = || {
             (0..clients)
-                .map(|_| client_of(site, caller, region, has_token))
+                .map(|_| client_of(site, caller, region, token))
                 .collect::<Result<_>>()
         };
         match job.items {
@@ -157,11 +161,11 @@ impl System for Holdfast {
 
 /// One SDK client. This must be called in a runtime.
 pub(crate) fn client(site: &Site) -> Result<Client> {
-    client_of(site, "", None, false)
+    client_of(site, "", None, None)
 }
 
 /// A client that reads from the replicas of its region. If there are none, it calls the leader.
-fn client_of(site: &Site, caller: &str, region: Option<Region>, has_token: bool) -> Result<Client> {
+fn client_of(site: &Site, caller: &str, region: Option<Region>, token: Option<Token>) -> Result<Client> {
     let config = ClientConfig {
         caller: caller.to_owned(),
         endpoints: site.layout.addresses(Endpoint::Client),
@@ -169,15 +173,15 @@ fn client_of(site: &Site, caller: &str, region: Option<Region>, has_token: bool)
         tls: site
             .tuning
             .tls
-            .then(|| callers::tls(site, has_token))
+            .then(|| callers::tls(site, token.is_some()))
             .transpose()?,
         ..ClientConfig::default()
     };
-    if has_token {
+    if let Some(token) = token {
         return Ok(Client::connect_with_token(
             config,
             Near::default(),
-            callers::token(),
+            callers::token(token),
         )?);
     }
     let Some(region) = region.filter(|region| !site.replicas_in(*region).is_empty()) else {

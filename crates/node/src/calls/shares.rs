@@ -7,7 +7,8 @@
 //!
 //! A refusal costs almost as much as a read, so refusing alone does not stop a flood. The node
 //! therefore sends only a few refusals at once, and holds the others back. A caller has a limited
-//! number of threads or streams, and each of them then sends its next call later.
+//! number of threads or streams, and each of them then sends its next call later. Refusals of bad
+//! tokens wait in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 use super::Service;
 use super::batched_calls::Batched;
 use crate::base::admission::{Permit, Work};
+use crate::base::deadline::Deadline;
 use crate::base::failure::Failure;
 use crate::base::trace::TraceContext;
 use crate::calls::call::Call;
@@ -120,7 +121,11 @@ impl Service {
                 (trace, Way::Direct, call)
             }
         };
-        let deadline = call.as_ref().ok().map(|call| call.deadline);
+        let is_unidentified = call.is_err();
+        let deadline = match &call {
+            Ok(call) => call.deadline,
+            Err(_) => Deadline::of_call(&metadata, method.deadline, method.deadline_max),
+        };
         let body = self.calls.cluster.check(method, &metadata);
         // Boxed, so that the futures around it need not copy it.
         let body = body.map(|()| Box::pin(self.audited(method, call, way, job)) as BoxFuture<'a, _>);
@@ -135,7 +140,7 @@ impl Service {
             if is_alone {
                 telemetry::add_metadata(&self.calls, method, &trace, &mut answer);
             }
-            if let Some(deadline) = deadline.filter(|_| is_beyond_share) {
+            if is_beyond_share || is_unidentified {
                 // The call has no permit any more, and the wait does not count as this node's
                 // latency.
                 Box::pin(self.calls.rates.hold_refusal(deadline)).await;

@@ -11,7 +11,7 @@ mod signatures;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_api::TOKEN_BYTES_MAX;
+use holdfast_api::{TOKEN_BYTES_MAX, TOKEN_KEY};
 use holdfast_types::Millis;
 use holdfast_wire::status::{Problem, Reason};
 use jsonwebtoken::AlgorithmFamily;
@@ -71,7 +71,9 @@ impl Tokens {
         wrong: &WrongSignatures,
         now: Millis,
     ) -> Result<Option<Arc<Token>>, Problem> {
-        let mut headers = metadata.get_all("authorization").iter();
+        let mut headers = ["authorization", TOKEN_KEY]
+            .into_iter()
+            .flat_map(|key| metadata.get_all(key));
         let Some(header) = headers.next() else {
             return Ok(None);
         };

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::command;
 use crate::cluster::Site;
+use crate::steps::job::Token;
 
 const KEY: IssuerKey = IssuerKey(1);
 /// What a command needs in the cluster's home.
@@ -64,9 +65,12 @@ pub(super) fn tls(site: &Site, has_token: bool) -> Result<TlsOptions> {
 }
 
 /// A token of about 1,100 bytes, like those of Kubernetes.
-pub(super) fn token() -> TokenSource {
+pub(super) fn token(kind: Token) -> TokenSource {
     let ids: Vec<_> = (0..17).map(|_| uuid::Uuid::now_v7()).collect();
     let claims = json!({ "iss": "bench", "aud": "holdfast", "sub": "load", "exp": u32::MAX, "ids": ids });
-    let token = KEY.sign(&claims);
+    let token = match kind {
+        Token::Good => KEY.sign(&claims),
+        Token::Forged => IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims),
+    };
     TokenSource::supplier(move || Ok(token.clone()))
 }
