@@ -11,7 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use holdfast_local::postgres;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 pub use self::cloud::{AZURE_ACCOUNT, AZURE_KEY};
@@ -55,23 +56,17 @@ impl Server {
         let directory = directory();
         give_to_postgres(directory.path())?;
         let data = directory.path().join("data");
-        let mut create = unprivileged(&initdb);
-        create.args(["--no-locale", "--encoding=UTF8", "--auth=trust", "--no-sync"]);
-        finish(create.arg("--username=postgres").arg("--pgdata").arg(&data))?;
+        finish(postgres::create(&programs, &data).arg("--no-sync"))?;
         Ok(Self::postgres_in(programs, directory))
     }
 
     fn postgres_in(programs: PathBuf, directory: TempDir) -> Self {
         let data = directory.path().join("data");
-        let (address, server) = (address(), programs.join("postgres"));
+        let (address, own_programs) = (address(), programs.clone());
         let command = move || {
-            let mut command = unprivileged(&server);
-            command.arg("-D").arg(&data).args(["-p", &PORT.to_string()]);
+            let mut command = postgres::server(&own_programs, &data, address);
             // Without `fsync`, data survives a killed process, though not a power cut.
-            command.args(["-c", "fsync=off", "-c", "unix_socket_directories="]);
-            command
-                .arg("-c")
-                .arg(format!("listen_addresses={}", address.ip()));
+            command.args(["-c", "fsync=off"]);
             command
         };
         Self::start_first(address, programs, directory, command)
@@ -260,12 +255,8 @@ impl Server {
 
     /// Runs SQL with `psql`. Returns the rows as lines.
     pub fn sql(&self, text: &str) -> Result<Vec<String>, String> {
-        let mut command = Command::new(self.programs.join("psql"));
-        command
-            .args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align"])
-            .args(["--username=postgres", "--dbname=postgres", "--command", text])
-            .arg(format!("--host={}", self.address.ip()))
-            .arg(format!("--port={PORT}"));
+        let mut command = postgres::sql(&self.programs, self.address, text);
+        command.arg("--quiet");
         Ok(finish(&mut command)?.lines().map(str::to_owned).collect())
     }
 }
@@ -305,34 +296,15 @@ fn directory() -> TempDir {
 /// The path of a program that is on the `PATH`, or where Debian puts servers.
 fn find(program: &str) -> Option<PathBuf> {
     let paths = env::var_os("PATH").unwrap_or_default();
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
-    let versions = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));
     env::split_paths(&paths)
         .chain([PathBuf::from("/usr/sbin")])
-        .chain(versions)
+        .chain(postgres::newest_of_debian())
         .map(|directory| directory.join(program))
         .find(|path| path.is_file())
 }
 
-/// PostgreSQL refuses to run as root. Its package has a user for it, who must own the files.
 fn give_to_postgres(path: &Path) -> Result<(), String> {
-    if geteuid().is_root() {
-        finish(Command::new("chown").arg("postgres:").arg(path))?;
-    }
-    Ok(())
-}
-
-/// A command that does not run as root.
-fn unprivileged(program: &Path) -> Command {
-    if !geteuid().is_root() {
-        return Command::new(program);
-    }
-    let mut command = Command::new("setpriv");
-    command
-        .args(["--reuid=postgres", "--regid=postgres", "--init-groups", "--"])
-        .arg(program)
-        .current_dir("/");
-    command
+    postgres::give(path).map_err(|why| format!("cannot change the owner of {}: {why}", path.display()))
 }
 
 /// Runs a command and returns its standard output.

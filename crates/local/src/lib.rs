@@ -22,6 +22,7 @@ mod environment;
 mod error;
 mod layout;
 mod node;
+pub mod postgres;
 mod processes;
 mod root_key;
 mod wait;

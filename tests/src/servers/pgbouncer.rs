@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use holdfast_local::postgres::unprivileged;
 use rustix::process::Signal;
 
-use super::{PORT, Server, address, directory, find, give_to_postgres, unprivileged};
+use super::{PORT, Server, address, directory, find, give_to_postgres};
 
 impl Server {
     /// Starts PgBouncer for this PostgreSQL. Its database `postgres` is in session mode, and

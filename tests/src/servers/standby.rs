@@ -2,23 +2,17 @@
 
 use std::fs;
 
-use super::{PORT, Server, directory, finish, give_to_postgres, unprivileged};
+use holdfast_local::postgres;
+
+use super::{Server, directory, finish, give_to_postgres};
 
 impl Server {
     /// Starts an asynchronous standby of this PostgreSQL. Once it is stopped, it falls behind.
     pub fn standby(&self) -> Self {
         let directory = directory();
         give_to_postgres(directory.path()).unwrap();
-        let mut copy = unprivileged(&self.programs.join("pg_basebackup"));
-        copy.args([
-            "--username=postgres",
-            "--checkpoint=fast",
-            "--no-sync",
-            "--write-recovery-conf",
-        ]);
-        copy.arg(format!("--host={}", self.address.ip()))
-            .arg(format!("--port={PORT}"));
-        finish(copy.arg("--pgdata").arg(directory.path().join("data"))).unwrap();
+        let data = directory.path().join("data");
+        finish(postgres::create_standby(&self.programs, &data, self.address).arg("--no-sync")).unwrap();
         Self::postgres_in(self.programs.clone(), directory)
     }
 

@@ -1,21 +1,20 @@
 //! PostgreSQL's nodes: node 1 is the primary, and the others are its standbys.
 //!
-//! A database cluster that the distribution has created is not touched. The server refuses to run
-//! as root, so for root it runs as an unprivileged user.
+//! A database cluster that the distribution has created is not touched.
 
 pub(crate) mod copy;
 
 mod driver;
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown};
-use std::os::unix::process::CommandExt;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_local::{Endpoint, LocalNode, wait_until};
+use holdfast_local::{Endpoint, LocalNode, postgres, wait_until};
 
 use self::driver::Postgres;
 pub(super) use self::driver::Schema;
@@ -38,23 +37,20 @@ const PRIMARY: u64 = 1;
 /// cost of the server's additional processes outweighs the gain from larger group commits.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The user and the group that own no files on Linux.
-const UNPRIVILEGED: u32 = 65_534;
-
 impl System for Schema {
     fn name(&self) -> &'static str {
         Schema::name(*self)
     }
 
     fn program(&self, _holdfast: &Path) -> Result<PathBuf> {
-        SERVER.find(newest_of_debian())
+        SERVER.find(postgres::newest_of_debian().map(|programs| programs.join("postgres")))
     }
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
         let data = node.data_dir();
         fs::create_dir(&data)?;
         fs::set_permissions(&data, Permissions::from_mode(0o700))?;
-        chown(&data, other_user(), other_user())?;
+        postgres::give(&data)?;
         if node.id != PRIMARY {
             let is_ready = wait_until(START_LIMIT, || self.check_node(site, PRIMARY).is_ok());
             ensure!(
@@ -62,25 +58,16 @@ impl System for Schema {
                 "the primary is not ready:\n\n{}",
                 site.node(PRIMARY).last_lines()
             );
-            // The copy has the primary's settings. `-R` makes it a standby.
-            let mut copy = client(site, "pg_basebackup", PRIMARY);
-            return output_of(copy.args(["-X", "stream", "-c", "fast", "-R", "-D"]).arg(data)).map(drop);
+            let mut copy = postgres::create_standby(&programs(site), &data, address(site, PRIMARY));
+            return output_of(&mut copy).map(drop);
         }
-        let options = [
-            "--no-locale",
-            "--encoding=UTF8",
-            "--auth=trust",
-            "--username=postgres",
-            "-D",
-        ];
-        output_of(tool(site, "initdb").args(options).arg(&data))?;
+        output_of(&mut postgres::create(&programs(site), &data))?;
         let path = data.join("postgresql.conf");
         let mut text = format!(
-            "{}\n{}\nshared_buffers = {}MB\nlisten_addresses = '{}'\nunix_socket_directories = ''\n",
+            "{}\n{}\nshared_buffers = {}MB\n",
             fs::read_to_string(&path)?,
             include_str!("../../settings/postgresql.conf"),
             site.tuning.memory_mib,
-            site.layout.host,
         );
         if site.layout.founders == 1 {
             text += "synchronous_standby_names = ''\n";
@@ -89,17 +76,12 @@ impl System for Schema {
     }
 
     fn server(&self, site: &Site, node: &LocalNode) -> Command {
-        let port = |node| site.layout.port(Endpoint::Client, node);
-        let mut command = tool(site, "postgres");
-        command
-            .arg("-D")
-            .arg(node.data_dir())
-            .arg(format!("--port={}", port(node.id)));
+        let mut command = postgres::server(&programs(site), &node.data_dir(), address(site, node.id));
         if node.id != PRIMARY {
             command.arg(format!(
                 "--primary_conninfo=host={} port={} user=postgres application_name=standby{}",
                 site.layout.host,
-                port(PRIMARY),
+                address(site, PRIMARY).port(),
                 node.id - PRIMARY
             ));
         }
@@ -175,51 +157,17 @@ fn driver(site: &Site, schema: Schema, connections: usize) -> Postgres {
     Postgres::new(primary, schema, connections, site.tuning.readers)
 }
 
-/// Debian keeps the servers out of the `PATH`, in one directory for each major version.
-fn newest_of_debian() -> Option<PathBuf> {
-    let entries = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
-    let versions = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let server = |version| PathBuf::from(format!("/usr/lib/postgresql/{version}/bin/postgres"));
-    versions
-        .filter(|version| server(*version).exists())
-        .max()
-        .map(server)
+/// The directory of PostgreSQL's programs.
+fn programs(site: &Site) -> PathBuf {
+    site.program.with_file_name("")
 }
 
-/// The user that runs the server, unless it is the user of this process.
-fn other_user() -> Option<u32> {
-    rustix::process::geteuid().is_root().then_some(UNPRIVILEGED)
-}
-
-/// One of PostgreSQL's programs, with a user that may run it.
-fn tool(site: &Site, name: &str) -> Command {
-    let mut command = Command::new(site.program.with_file_name(name));
-    command.current_dir(&site.home);
-    if let Some(user) = other_user() {
-        command.uid(user).gid(user);
-    }
-    command
-}
-
-/// A program that connects to a node.
-fn client(site: &Site, name: &str, node: u64) -> Command {
-    let mut command = tool(site, name);
-    command.arg("--username=postgres");
-    command.arg(format!("--host={}", site.layout.host));
-    command.arg(format!("--port={}", site.layout.port(Endpoint::Client, node)));
-    command
+fn address(site: &Site, node: u64) -> SocketAddr {
+    SocketAddr::from((site.layout.host, site.layout.port(Endpoint::Client, node)))
 }
 
 /// Runs a statement on a node, and returns its result as text.
 fn sql(site: &Site, node: u64, statement: &str) -> Result<String> {
-    let options = [
-        "--no-psqlrc",
-        "--no-align",
-        "--tuples-only",
-        "--command",
-        statement,
-    ];
-    Ok(output_of(client(site, "psql", node).args(options))?
-        .trim()
-        .to_owned())
+    let mut command = postgres::sql(&programs(site), address(site, node), statement);
+    Ok(output_of(command.current_dir(&site.home))?.trim().to_owned())
 }

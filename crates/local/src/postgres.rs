@@ -1,0 +1,92 @@
+//! The commands with which tests and benchmarks create, start and query a PostgreSQL of their own.
+//!
+//! The superuser is `postgres`, without a password. The server refuses to run as root, so for root
+//! it runs as an unprivileged user. `programs` is always the directory of PostgreSQL's programs,
+//! and all paths must be absolute. Callers add their settings, and own the processes.
+
+use std::net::SocketAddr;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{fs, io};
+
+/// The user and the group that own no files on Linux.
+const UNPRIVILEGED: u32 = 65_534;
+
+/// The programs of the newest server that Debian has installed. They are not on the `PATH`.
+pub fn newest_of_debian() -> Option<PathBuf> {
+    let entries = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
+    let versions = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let programs = |version: u32| PathBuf::from(format!("/usr/lib/postgresql/{version}/bin"));
+    versions
+        .filter(|version| programs(*version).join("postgres").exists())
+        .max()
+        .map(programs)
+}
+
+/// Creates the data directory of a primary.
+pub fn create(programs: &Path, data: &Path) -> Command {
+    let mut command = unprivileged(&programs.join("initdb"));
+    command.args(["--no-locale", "--encoding=UTF8", "--auth=trust"]);
+    command.args(["--username=postgres", "--pgdata"]).arg(data);
+    command
+}
+
+/// Creates the data directory of a standby. It gets the primary's files of settings.
+pub fn create_standby(programs: &Path, data: &Path, primary: SocketAddr) -> Command {
+    let mut command = unprivileged(&programs.join("pg_basebackup"));
+    command.args(["--checkpoint=fast", "--write-recovery-conf"]);
+    command.args(connection(primary)).arg("--pgdata").arg(data);
+    command
+}
+
+/// Runs a server that listens only at this address.
+pub fn server(programs: &Path, data: &Path, address: SocketAddr) -> Command {
+    let mut command = unprivileged(&programs.join("postgres"));
+    command.arg("-D").arg(data).arg("--unix_socket_directories=");
+    command.arg(format!("--listen_addresses={}", address.ip()));
+    command.arg(format!("--port={}", address.port()));
+    command
+}
+
+/// Runs SQL, and prints the rows as lines.
+pub fn sql(programs: &Path, address: SocketAddr, text: &str) -> Command {
+    let mut command = Command::new(programs.join("psql"));
+    command.args(["--no-psqlrc", "--tuples-only", "--no-align", "--dbname=postgres"]);
+    command.args(connection(address)).args(["--command", text]);
+    command
+}
+
+/// Makes the user that runs the server the owner of a file or a directory.
+///
+/// # Errors
+/// If the owner cannot be changed.
+pub fn give(path: &Path) -> io::Result<()> {
+    let user = other_user();
+    chown(path, user, user)
+}
+
+/// A command that runs as the same user as the server.
+pub fn unprivileged(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    if let Some(user) = other_user() {
+        command.uid(user).gid(user).current_dir("/");
+    }
+    command
+}
+
+/// The user that runs the server, unless it is the user of this process.
+fn other_user() -> Option<u32> {
+    // The standard library has no `geteuid`. This directory belongs to the effective user.
+    let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
+    is_root.then_some(UNPRIVILEGED)
+}
+
+fn connection(address: SocketAddr) -> [String; 3] {
+    [
+        "--username=postgres".to_owned(),
+        format!("--host={}", address.ip()),
+        format!("--port={}", address.port()),
+    ]
+}
