@@ -8,7 +8,6 @@ mod packages;
 mod secured;
 mod suite;
 mod toolkit;
-mod tunnel;
 mod zones;
 
 use std::io::{BufRead, BufReader, Read};

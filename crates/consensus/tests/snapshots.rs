@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use holdfast_consensus::ConsensusConfig;
+use holdfast_proxy::Proxy;
 use holdfast_types::{Family, NodeId};
 use tokio::time::Instant;
 
-use crate::support::link::{FREE_BYTES, Link};
 use crate::support::{Cluster, Node, put, soon};
 
 fn short_log(config: &mut ConsensusConfig) {
@@ -146,12 +146,14 @@ const NEW: NodeId = 4;
 /// The rows in the snapshot for that node. Together they fill all buffers on the way.
 const ROWS: usize = 200;
 const ROW_BYTES: usize = 60_000;
+/// A connection is held up after this many bytes. Only a snapshot has so many.
+const FREE_BYTES: usize = 1 << 20;
 /// Longer than it takes to close another connection that answers no pings.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// A cluster whose leader is in the middle of sending a snapshot to a new node, and the link to
 /// that node, which holds the snapshot up.
-async fn sending_a_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Link) {
+async fn sending_a_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Proxy) {
     let mut cluster = Cluster::found(adjust).await;
     for n in 0..ROWS {
         cluster.write(&format!("k{n}"), &"x".repeat(ROW_BYTES)).await;
@@ -160,17 +162,18 @@ async fn sending_a_snapshot(adjust: fn(&mut ConsensusConfig)) -> (Cluster, Link)
     cluster.nodes.insert(NEW, Node::new(NEW));
     cluster.start(NEW).await;
     let mut addresses = cluster.nodes[&NEW].joining_addresses();
-    let link = Link::to(addresses.peer.parse().unwrap()).await;
+    let link = Proxy::to(addresses.peer.clone()).await;
+    link.allow(FREE_BYTES);
     addresses.peer = link.address.to_string();
     let (leader, _) = cluster.leader().await;
     let added = cluster.group(leader).add_learner(NEW, addresses, None, soon());
     added.await.unwrap();
-    link.wait_for(FREE_BYTES).await;
+    link.wait_for(FREE_BYTES, soon()).await;
     (cluster, link)
 }
 
 /// Waits until the new node has all rows. Returns whether they were sent only once.
-async fn catches_up_at_first_try(cluster: &Cluster, link: &Link) -> bool {
+async fn catches_up_at_first_try(cluster: &Cluster, link: &Proxy) -> bool {
     let row = cluster.read(NEW, &format!("k{}", ROWS - 1)).await;
     assert_eq!(row.map(|value| value.len()), Some(ROW_BYTES));
     link.bytes() < ROWS * ROW_BYTES + FREE_BYTES
@@ -245,7 +248,7 @@ async fn a_snapshot_continues_after_a_power_cut_of_the_receiver_at_90_percent() 
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.crash(NEW).await;
-    link.cut();
+    link.cut().await;
     for n in 0..200 {
         cluster.write(&format!("later {n}"), "value").await;
     }

@@ -3,9 +3,9 @@
 mod expiry;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_proxy::Proxy;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_wire::v1;
 use serde_json::json;
@@ -13,8 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::json::Api;
-use crate::common::link::Link;
-use crate::common::{Cluster, eventually, http};
+use crate::common::{Cluster, eventually, fresh_address, http};
 use crate::items::item;
 
 const REALM: &str = "realms/default";
@@ -26,15 +25,18 @@ const FOUR_MBIT: u32 = 500_000;
 /// Three voters with the account `ann`, and a read replica that has not started.
 struct World {
     cluster: Cluster,
-    links: BTreeMap<u64, Arc<Link>>,
+    /// In front of each peer port. The connections that a node opens do not pass its own link.
+    links: BTreeMap<u64, Proxy>,
 }
 
 impl World {
     async fn new() -> Self {
         let (mut cluster, mut links) = (Cluster::new(4), BTreeMap::new());
         for id in 1..=4 {
-            links.insert(id, Link::to(&mut cluster, id).await);
             let (config, votes) = (cluster.configs.get_mut(&id).unwrap(), id != REPLICA);
+            let hidden = fresh_address();
+            let known = config.listen.peer.replace(hidden).unwrap();
+            links.insert(id, Proxy::between(known, hidden.to_string()).await);
             config.cluster.initial_members.truncate(if votes { 3 } else { 0 });
             config.node.read_replica = !votes;
             if votes {

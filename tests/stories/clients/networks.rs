@@ -8,20 +8,20 @@ use std::fs;
 use std::time::Duration;
 
 use futures::future::join_all;
+use holdfast_proxy::Proxy;
 use holdfast_tests::cluster::{Cluster, fresh_address};
 use holdfast_tests::eventually;
 use tokio::time::{sleep, timeout};
 
 use super::driver::{Driver, Library, Native, Settings};
 use super::suite::{IMPATIENT, PATIENT, World};
-use super::tunnel::Tunnel;
 use crate::certificates::Secured;
 
 struct Network<'a> {
     /// The cluster that no client means.
     other: &'a World,
     home: Cluster,
-    advertised: Tunnel,
+    advertised: Proxy,
     /// A node with the ID of `home` that reaches no peer.
     cut_off: Cluster,
 }
@@ -32,7 +32,7 @@ pub(super) async fn calls_reach_only_their_cluster(libraries: &[Library], world:
     let before = outside.list().await.unwrap();
     let mut clients = Vec::new();
     for library in libraries {
-        let tunnel = Tunnel::open(network.home.client_address(1)).await;
+        let tunnel = Proxy::to(network.home.client_address(1)).await;
         let driver = network.driver(library, &tunnel, PATIENT);
         let name = library.name;
         network.an_advertised_cluster_is_not_used(name, &driver).await;
@@ -67,11 +67,11 @@ async fn create(driver: &Driver, id: String) {
 
 impl<'a> Network<'a> {
     async fn start(other: &'a World) -> Self {
-        let advertised = Tunnel::open(other.cluster.client_address(1)).await;
+        let advertised = Proxy::to(other.cluster.client_address(1)).await;
         let mut home = Secured::lay_out(&other.authority, fresh_address(), 1, "");
         // The list of members comes before `[listen]`.
         let own = home.client_address(1);
-        spawn_with(&mut home, &own, &advertised.address);
+        spawn_with(&mut home, &own, &advertised.address.to_string());
         let mut cut_off = Secured::lay_out(&other.authority, fresh_address(), 3, "");
         let id = cut_off.cluster_id.to_string();
         spawn_with(&mut cut_off, &id, &home.cluster_id.to_string());
@@ -83,9 +83,9 @@ impl<'a> Network<'a> {
         }
     }
 
-    fn driver(&self, library: &Library, tunnel: &Tunnel, timeout: Duration) -> Driver {
+    fn driver(&self, library: &Library, tunnel: &Proxy, timeout: Duration) -> Driver {
         let settings = Settings {
-            endpoints: vec![tunnel.address.clone()],
+            endpoints: vec![tunnel.address.to_string()],
             server_name: Some("node.holdfast.internal"),
             timeout,
             ..self.other.settings_in("default")
@@ -111,7 +111,7 @@ impl<'a> Network<'a> {
         }
     }
 
-    async fn a_known_address_changes_its_cluster(&self, name: &str, driver: &Driver, tunnel: &Tunnel) {
+    async fn a_known_address_changes_its_cluster(&self, name: &str, driver: &Driver, tunnel: &Proxy) {
         tunnel.switch_to(self.other.cluster.client_address(1)).await;
         // A read comes first. A change on the broken connection would have an unknown outcome.
         let mut answers = vec![driver.ask("get ada").await, driver.ask("watch").await];
@@ -134,7 +134,7 @@ impl<'a> Network<'a> {
     }
 
     /// The node keeps answering on the old connection, and only a new one leads elsewhere.
-    async fn a_balancer_drops_a_node(&self, name: &str, driver: &Driver, balancer: &Tunnel) {
+    async fn a_balancer_drops_a_node(&self, name: &str, driver: &Driver, balancer: &Proxy) {
         let before = balancer.accepted();
         balancer.switch_to(self.cut_off.client_address(1)).await;
         let mut read = driver.send(&format!("get {name}-back"));
@@ -148,7 +148,7 @@ impl<'a> Network<'a> {
 
     async fn a_watch_outlasts_an_outage(&self, library: &Library) {
         let (name, opened) = (library.name, Cell::new(None));
-        let tunnel = Tunnel::open(self.home.client_address(1)).await;
+        let tunnel = Proxy::to(self.home.client_address(1)).await;
         let driver = self.driver(library, &tunnel, IMPATIENT);
         eventually(&format!("{name} opens a watch"), async || {
             let mut watch = driver.send("watch");
@@ -161,7 +161,7 @@ impl<'a> Network<'a> {
         tunnel.switch_to(self.home.client_address(9)).await;
         let (native, second) = (
             Library { name, program: None },
-            Tunnel::open(self.home.client_address(1)).await,
+            Proxy::to(self.home.client_address(1)).await,
         );
         create(&self.driver(&native, &second, PATIENT), format!("{name}-missed")).await;
         // The outage is longer than any call of this client may take.

@@ -1,7 +1,5 @@
 //! Nodes in one process, connected over loopback. Each node's simulated disk outlives the node.
 
-pub(crate) mod link;
-
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -4,7 +4,6 @@ pub(crate) mod consumer;
 pub(crate) mod http;
 pub(crate) mod imports;
 pub(crate) mod json;
-pub(crate) mod link;
 pub(crate) mod secured;
 pub(crate) mod stored;
 pub(crate) mod time;
