@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use clap::{CommandFactory, Parser, ValueEnum};
 use tracing::Level;
 
 use crate::runner::campaign::Campaign;
@@ -23,48 +24,28 @@ const UNDECIDED_MAX: f64 = 0.001;
 /// run, all clients may be waiting most of the time.
 const RUNS_MIN: u64 = 20;
 
-const USAGE: &str = "\
-holdfast-sim [swarm] [--minutes M] [--count N] [--first SEED] [--lives] [--jobs J] [--reports DIR] [--ledger FILE --commit ID]
-                                    many seeds, each in its own process; prints totals, and the marks that no run reached
-holdfast-sim run --seed N           one seed, with its whole trace
-holdfast-sim run --scenario NAME    a stored run: a file of regressions/, without `.toml`
-holdfast-sim run --configuration FILE
-                                    a stored run; with --seed, other timing and requests under the same faults
-             [--logs LEVEL] [--quiet] [--reports DIR] [--planted BUG]
-holdfast-sim show --seed N          the configuration of a seed, as it would be stored
-holdfast-sim shrink --seed N|--configuration FILE [--planted BUG] --out FILE
-                                    the smallest run found that still fails
-holdfast-sim planted [BUG ...|--pick NUMBER] [--first SEED]
-                                    plant each bug in turn, and print how many seeds it takes to catch it
-holdfast-sim pairs --first SEED --count N
-                                    run each seed twice in different environments and compare every byte
-holdfast-sim regressions [--reports DIR]
-                                    all stored runs; each must pass
-holdfast-sim ledger FILE            the totals of a ledger";
-
 /// Executes the command in the arguments.
 pub fn main() -> ExitCode {
-    let mut args: Vec<String> = std::env::args().skip(1).collect();
-    let command = match args.first() {
-        Some(first) if !first.starts_with("--") => args.remove(0),
-        _ if args.iter().any(|arg| arg == "--seed" || arg == "--scenario") => "run".to_owned(),
-        _ => "swarm".to_owned(),
-    };
-    let outcome = Options::parse(args).and_then(|options| match command.as_str() {
-        "run" => run(&options),
-        "show" => show(&options),
-        "swarm" => run_swarm(&options),
-        "shrink" => run_shrink(&options),
-        "planted" => run_planted(&options),
-        "pairs" => run_pairs(&options),
-        "regressions" => run_regressions(&options),
-        "ledger" => show_ledger(&options),
-        "help" => {
-            println!("{USAGE}");
+    let mut options = Options::parse();
+    if let Some(name) = &options.scenario {
+        options.configuration = Some(regressions::named(name));
+    }
+    let is_one_run = options.seed.is_some() || options.scenario.is_some();
+    let implied = if is_one_run { Action::Run } else { Action::Swarm };
+    let outcome = match options.action.unwrap_or(implied) {
+        Action::Swarm => run_swarm(&options),
+        Action::Run => run(&options),
+        Action::Show => show(&options),
+        Action::Shrink => run_shrink(&options),
+        Action::Planted => run_planted(&options),
+        Action::Pairs => run_pairs(&options),
+        Action::Regressions => run_regressions(&options),
+        Action::Ledger => show_ledger(&options),
+        Action::Help => {
+            print!("{}", Options::command().render_long_help());
             Ok(true)
         }
-        other => Err(format!("unknown command `{other}`\n{USAGE}")),
-    });
+    };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -75,68 +56,90 @@ pub fn main() -> ExitCode {
     }
 }
 
-#[derive(Debug, Default)]
+/// The commands. They share one set of options.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Action {
+    /// Many seeds, each in its own process. Prints totals, and the marks that no run reached.
+    Swarm,
+    /// One seed or stored run, with its whole trace.
+    Run,
+    /// The configuration of a seed, as it would be stored.
+    Show,
+    /// The smallest run found that still fails.
+    Shrink,
+    /// Plants each bug in turn, and prints how many seeds it takes to catch it.
+    Planted,
+    /// Runs each seed twice in different environments, and compares every byte.
+    Pairs,
+    /// All stored runs. Each must pass.
+    Regressions,
+    /// The totals of a file that --ledger has written.
+    Ledger,
+    /// Prints this text.
+    Help,
+}
+
+/// Runs simulated clusters, and judges them.
+#[derive(Debug, Parser)]
+#[command(name = "holdfast-sim", args_override_self = true)]
 struct Options {
+    /// Default: `run` with --seed or --scenario, otherwise `swarm`.
+    #[arg(value_enum, value_name = "COMMAND")]
+    action: Option<Action>,
+    /// The bugs for `planted`, or the file for `ledger`.
+    #[arg(value_name = "ARGUMENT")]
     words: Vec<String>,
+    /// The seed of one run. A stored run gets other timing and requests under the same faults.
+    #[arg(long, value_name = "N")]
     seed: Option<u64>,
+    /// A stored run: a file of regressions/, without `.toml`.
+    #[arg(long, value_name = "NAME", overrides_with = "configuration")]
+    scenario: Option<String>,
+    /// A stored run in any file.
+    #[arg(long, value_name = "FILE")]
     configuration: Option<PathBuf>,
+    /// The level of the messages that `run` prints. Default: warn.
+    #[arg(long, value_name = "LEVEL")]
     logs: Option<Level>,
+    /// Makes `run` leave out the trace.
+    #[arg(long)]
     quiet: bool,
+    /// Limits a swarm to the seeds that draw a long life.
+    #[arg(long)]
     lives: bool,
+    /// The directory for the reports of failed runs.
+    #[arg(long, value_name = "DIR")]
     reports: Option<PathBuf>,
+    /// The bug to plant in each run.
+    #[arg(long, value_name = "BUG")]
     planted: Option<String>,
+    /// Makes `planted` choose some bugs by this number.
+    #[arg(long, value_name = "NUMBER")]
     pick: Option<u64>,
+    /// How long a swarm runs. Default: 1, unless --count is given.
+    #[arg(long, value_name = "M")]
     minutes: Option<f64>,
+    /// The number of seeds for `swarm` and `pairs`.
+    #[arg(long, value_name = "N")]
     count: Option<u64>,
+    /// The first seed for `swarm`, `pairs` and `planted`.
+    #[arg(long, value_name = "SEED")]
     first: Option<u64>,
+    /// How many runs a swarm executes at a time.
+    #[arg(long, value_name = "J")]
     jobs: Option<usize>,
+    /// A file that adds up the swarms of one commit.
+    #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
+    /// The commit for --ledger.
+    #[arg(long, value_name = "ID")]
     commit: Option<String>,
+    /// Where `shrink` writes its result. Default: smallest.toml.
+    #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
 impl Options {
-    fn parse(args: Vec<String>) -> Result<Self, Failure> {
-        let mut options = Options::default();
-        let mut args = args.into_iter();
-        while let Some(arg) = args.next() {
-            if arg == "--quiet" {
-                options.quiet = true;
-                continue;
-            }
-            if arg == "--lives" {
-                options.lives = true;
-                continue;
-            }
-            if !arg.starts_with("--") {
-                options.words.push(arg);
-                continue;
-            }
-            let value = args
-                .next()
-                .ok_or_else(|| format!("{arg} needs a value\n{USAGE}"))?;
-            let bad = || format!("{value} is not a valid value for {arg}\n{USAGE}");
-            match arg.as_str() {
-                "--seed" => options.seed = Some(value.parse().map_err(|_| bad())?),
-                "--scenario" => options.configuration = Some(regressions::named(&value)),
-                "--configuration" => options.configuration = Some(value.into()),
-                "--logs" => options.logs = Some(value.parse().map_err(|_| bad())?),
-                "--reports" => options.reports = Some(value.into()),
-                "--planted" => options.planted = Some(value),
-                "--pick" => options.pick = Some(value.parse().map_err(|_| bad())?),
-                "--minutes" => options.minutes = Some(value.parse().map_err(|_| bad())?),
-                "--count" => options.count = Some(value.parse().map_err(|_| bad())?),
-                "--first" => options.first = Some(value.parse().map_err(|_| bad())?),
-                "--jobs" => options.jobs = Some(value.parse().map_err(|_| bad())?),
-                "--ledger" => options.ledger = Some(value.into()),
-                "--commit" => options.commit = Some(value),
-                "--out" => options.out = Some(value.into()),
-                other => return Err(format!("unknown option {other}\n{USAGE}")),
-            }
-        }
-        Ok(options)
-    }
-
     /// The configuration that the options name. It is read in its own thread, so that a panic while
     /// reading becomes an error message.
     fn stored(&self) -> Result<config::Configuration, Failure> {
@@ -157,9 +160,7 @@ impl Options {
             }
             (None, Some(seed)) => draw::draw(seed),
             (None, None) => {
-                return Err(format!(
-                    "--seed, --scenario or --configuration is missing\n{USAGE}"
-                ));
+                return Err("--seed, --scenario or --configuration is missing".to_owned());
             }
         };
         if self.planted.is_some() {
@@ -341,7 +342,7 @@ fn show_ledger(options: &Options) -> Result<bool, Failure> {
     let path = options
         .words
         .first()
-        .ok_or_else(|| format!("the path of the ledger is missing\n{USAGE}"))?;
+        .ok_or_else(|| "the path of the ledger is missing".to_owned())?;
     let text = std::fs::read_to_string(path).map_err(|why| format!("cannot read {path}: {why}"))?;
     let ledger: Campaign =
         serde_json::from_str(&text).map_err(|why| format!("{path} is not a ledger: {why}"))?;
