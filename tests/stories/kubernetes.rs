@@ -222,6 +222,8 @@ fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
             .filter_map(|job| text(&job["metadata"]["name"]).split('-').nth(1))
             .collect();
         assert_eq!(names, expected, "{set}");
+        // Argo CD would create this hook first, and the job would then found nothing.
+        assert!(of_kind(&objects, "ConfigMap").all(|map| map["metadata"]["name"] != "holdfast.upgrading"));
     }
 
     let objects = helm.render("template", "region=eu");

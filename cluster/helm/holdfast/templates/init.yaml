@@ -13,7 +13,14 @@ An installation that finds claims of its release is not the first one either.
 {{- /* No group has a dot in its name. */}}
 {{- $upgraded := printf "%s.upgraded" .Release.Name }}
 {{- $upgrading := printf "%s.upgrading" .Release.Name }}
-{{- $marks := dict $upgrading (dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-100") }}
+{{- $marks := dict }}
+{{- /*
+`helm template | kubectl apply` and Argo CD would create this hook at the first installation, and
+never found. They get nothing from `lookup`, whereas a server answers even if the list is empty.
+*/}}
+{{- if or .Release.IsUpgrade (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") }}
+  {{- $_ := set $marks $upgrading (dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-100") }}
+{{- end }}
 {{- if .Release.IsUpgrade }}{{ $_ := set $marks $upgraded (dict "helm.sh/resource-policy" "keep") }}{{ end }}
 {{- range $name, $annotations := $marks }}
 ---

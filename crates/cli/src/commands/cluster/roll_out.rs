@@ -72,8 +72,9 @@ pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failur
             Err(failure) if !may_pass(&failure) => return Err(failure),
             Err(failure) if since.elapsed() >= command.wait => {
                 let why = format!("the rollout has stopped: {}", failure.message);
-                return Err(Failure::new(Exit::Unavailable, why)
-                    .hint("remove the cause and repeat `helm upgrade`, or run `helm rollback`"));
+                return Err(Failure::new(Exit::Unavailable, why).hint(
+                    "remove the cause and repeat the command, or roll back to a revision that worked",
+                ));
             }
             Err(failure) if failure.message != told => {
                 note!("waiting: {}", failure.message);

@@ -60,6 +60,12 @@ pub(super) struct View {
 impl View {
     /// The next step after Helm has changed the stateful sets.
     pub(super) fn update(&self, layout: &Layout) -> Result<Action, Failure> {
+        // Helm compares with the last upgrade that succeeded, and misses what a failed one added.
+        if let Some(pod) = self.pods.iter().find(|pod| !layout.has(&pod.name)) {
+            let why = format!("pod {} is not in the values, but Helm has left it", pod.name);
+            return Err(Failure::new(Exit::Conflict, why)
+                .hint("delete its stateful set if the values have no such group, and repeat the command"));
+        }
         let current = || self.pods.iter().filter(|pod| !pod.is_outdated);
         let unready = |pod: &Pod| wait(format!("pod {} is not ready ({})", pod.name, pod.state));
         // The new revision may be at fault, so no further pod gets it.
@@ -73,11 +79,15 @@ impl View {
         if let Some(pod) = current().find(|pod| !pod.is_ready) {
             return Err(unready(pod));
         }
-        let outdated = || self.pods.iter().filter(|pod| pod.is_outdated);
-        let due = outdated().filter_map(|pod| Some(self.node(&pod.name)?.node_id));
-        match next::step(&self.found, &Due::Nodes(due.collect())) {
+        // While a pod is not ready, the disruption budget lets no other one go.
+        let step = match self.step_among(|pod| pod.is_outdated && !pod.is_ready) {
+            step @ Step::Restart { .. } => step,
+            Step::Wait(_) | Step::Done => self.step_among(|pod| pod.is_outdated),
+        };
+        match step {
             Step::Wait(why) => Err(wait(why)),
             Step::Restart { node_id, admin } => {
+                check_others_are_heard(self.leader()?, node_id)?;
                 let pod = self.pod(pod_at(&admin)).cloned();
                 let pod = pod.ok_or_else(|| wait(format!("node {node_id} has no pod")))?;
                 let drained =
@@ -86,6 +96,12 @@ impl View {
             }
             Step::Done => self.finish(layout),
         }
+    }
+
+    fn step_among(&self, is_due: fn(&Pod) -> bool) -> Step {
+        let pods = self.pods.iter().filter(|pod| is_due(pod));
+        let due = pods.filter_map(|pod| Some(self.node(&pod.name)?.node_id));
+        next::step(&self.found, &Due::Nodes(due.collect()))
     }
 
     fn finish(&self, layout: &Layout) -> Result<Action, Failure> {
@@ -184,6 +200,16 @@ impl View {
     fn node(&self, pod: &str) -> Option<&v1::NodeStatus> {
         let mut there = self.found.iter().filter(|found| pod_at(&found.address) == pod);
         there.find_map(next::node_of)
+    }
+}
+
+/// A voter may answer this job, and yet be cut off from the leader. If it is in another region, no
+/// disruption budget notices that.
+fn check_others_are_heard(leader: &v1::ShardStatus, node_id: u64) -> Result<(), Failure> {
+    let exempt = [node_id, leader.leader_node_id];
+    match voters(leader).find(|voter| !exempt.contains(&voter.node_id) && !is_heard(leader, voter)) {
+        Some(voter) => Err(wait(format!("node {} does not answer the leader", voter.node_id))),
+        None => Ok(()),
     }
 }
 

@@ -3,6 +3,7 @@ use super::*;
 /// Each word is a node: its id, and letters for what is special. Node 1 leads.
 ///
 /// `o`: outdated. `x`: crashed. `d`: drained. `l`: a learner. `f`: in another region.
+/// `u`: not ready. `c`: cut off from the leader.
 fn view(nodes: &str) -> View {
     let mut shard = v1::ShardStatus {
         leader_node_id: 1,
@@ -29,14 +30,14 @@ fn view(nodes: &str) -> View {
         shard.progress.push(v1::MemberProgress {
             node_id,
             matched_index: Some(9),
-            last_heard: runs.then(Default::default),
+            last_heard: (runs && !word.contains('c')).then(Default::default),
             ..Default::default()
         });
         pods.extend((!word.contains('f')).then(|| Pod {
             name: node_id.to_string(),
             is_outdated: word.contains('o'),
             is_running: runs,
-            is_ready: runs,
+            is_ready: runs && !word.contains('u'),
             ..Pod::default()
         }));
         running.extend(runs.then_some((node_id, admin, word.contains('d'))));
@@ -105,6 +106,10 @@ fn pods_are_replaced_only_while_the_cluster_can_spare_them() {
         ("1o 2fx 3fx", "123", "wait: the cluster has no leader"),
         ("1o 2o 3fx", "123", "wait: node 3 does not respond"),
         ("1o 2od 3fd", "123", "wait: node 2 is draining"),
+        ("1f 2o 3fc", "123", "wait: node 3 does not answer the leader"),
+        ("1o 2o 3ou", "123", "restart 3"),
+        ("1o 2o 3ouc", "123", "restart 3"),
+        ("1 2 3 4lx", "123", "refuse: pod 4 is not in the values"),
         ("1 2 3 4 5l", "12345", "wait: 4 of 5 voters"),
         ("1f 2 3 4l", "12345", "done"),
     ] {
