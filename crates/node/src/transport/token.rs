@@ -18,7 +18,6 @@ pub(crate) struct Token {
 }
 
 impl Token {
-    #[cfg_attr(madsim, allow(dead_code, reason = "there are no issuers in simulation"))]
     pub(super) fn new(caller: Caller, expires: Millis, trust: &Arc<()>) -> Self {
         let trust = Arc::downgrade(trust);
         Token {
@@ -52,7 +51,6 @@ pub(super) fn require_unexpired(expires: Millis, now: Millis) -> Result<(), Prob
 }
 
 /// The refusal of a token. `cause` is one word, for programs and the audit log.
-#[cfg_attr(madsim, allow(dead_code, reason = "there are no issuers in simulation"))]
 pub(super) fn invalid(cause: &str, what: impl Display) -> Problem {
     Problem::new(Reason::TokenInvalid, format!("the token {what}")).fact("cause", cause)
 }
