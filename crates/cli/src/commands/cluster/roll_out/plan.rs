@@ -13,8 +13,7 @@ use holdfast_node::FEATURE_LEVEL;
 use super::kubernetes::{Pod, wait};
 use crate::commands::cluster::membership::members;
 use crate::commands::cluster::nodes::Found;
-use crate::commands::cluster::status::is_recent;
-use crate::commands::cluster::upgrade::next::{self, Due, Step};
+use crate::commands::cluster::upgrade::next::{self, Due, Step, is_heard};
 use crate::terminal::exit::{Exit, Failure};
 
 /// The pods that the chart's values ask for.
@@ -87,7 +86,6 @@ impl View {
         match step {
             Step::Wait(why) => Err(wait(why)),
             Step::Restart { node_id, admin } => {
-                check_others_are_heard(self.leader()?, node_id)?;
                 let pod = self.pod(pod_at(&admin)).cloned();
                 let pod = pod.ok_or_else(|| wait(format!("node {node_id} has no pod")))?;
                 let drained =
@@ -203,16 +201,6 @@ impl View {
     }
 }
 
-/// A voter may answer this job, and yet be cut off from the leader. If it is in another region, no
-/// disruption budget notices that.
-fn check_others_are_heard(leader: &v1::ShardStatus, node_id: u64) -> Result<(), Failure> {
-    let exempt = [node_id, leader.leader_node_id];
-    match voters(leader).find(|voter| !exempt.contains(&voter.node_id) && !is_heard(leader, voter)) {
-        Some(voter) => Err(wait(format!("node {} does not answer the leader", voter.node_id))),
-        None => Ok(()),
-    }
-}
-
 /// Refuses to remove voters if too few or too many would be left.
 fn check_votes(leader: &v1::ShardStatus, layout: &Layout) -> Result<(), Failure> {
     let (now, wanted) = (voters(leader).count(), layout.voters.len());
@@ -288,11 +276,6 @@ fn votes(member: &v1::Member) -> bool {
 
 fn has_member(leader: &v1::ShardStatus, pod: &str) -> bool {
     members(leader).iter().any(|member| pod_of(member) == pod)
-}
-
-fn is_heard(leader: &v1::ShardStatus, member: &v1::Member) -> bool {
-    let mut progress = leader.progress.iter();
-    progress.any(|one| one.node_id == member.node_id && one.last_heard.is_some_and(is_recent))
 }
 
 /// A member's id changes when it is rebuilt, but its host does not.

@@ -5,7 +5,7 @@ use holdfast_node::FEATURE_LEVEL;
 use prost_types::Timestamp;
 
 use super::super::nodes::Found;
-use super::super::status::hears_quorum;
+use super::super::status::{hears_quorum, is_recent};
 use crate::commands::cluster::membership;
 
 /// How many log entries a node may be behind while another one restarts.
@@ -118,6 +118,15 @@ pub(in crate::commands::cluster) fn step(found: &[Found], due: &Due) -> Step {
         let node = answer.and_then(node_of);
         if let Some(trouble) = trouble(member.node_id, node, shard) {
             troubles.push((member.node_id, trouble));
+        } else if member.role() == v1::MemberRole::Voter
+            && member.node_id != shard.leader_node_id
+            && !is_heard(shard, member)
+        {
+            // It may answer this command, and yet be cut off from the leader.
+            troubles.push((
+                member.node_id,
+                format!("node {} does not answer the leader", member.node_id),
+            ));
         }
         if let (Some(found), Some(node)) = (answer, node)
             && due.includes(node)
@@ -138,6 +147,11 @@ pub(in crate::commands::cluster) fn step(found: &[Found], due: &Due) -> Step {
         (None, Some((_, trouble))) => Step::Wait(trouble),
         (None, None) => Step::Done,
     }
+}
+
+pub(in crate::commands::cluster) fn is_heard(leader: &v1::ShardStatus, member: &v1::Member) -> bool {
+    let mut progress = leader.progress.iter();
+    progress.any(|one| one.node_id == member.node_id && one.last_heard.is_some_and(is_recent))
 }
 
 pub(in crate::commands::cluster) fn node_of(found: &Found) -> Option<&v1::NodeStatus> {
