@@ -13,8 +13,7 @@ from typing import Any
 from grpc_tools import protoc
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-SECRETS = "crates/api/build/main.rs"
-NEEDED = ["LICENSE", "proto/holdfast/v1", "proto/google", SECRETS]
+NEEDED = ["LICENSE", "proto/holdfast/v1", "proto/google"]
 
 
 class Generate(BuildHookInterface):
@@ -38,15 +37,8 @@ class Generate(BuildHookInterface):
             for file in Path(out, "holdfast/v1").iterdir():
                 (package / file.name).write_text(adapted(file.read_text()))
         imports = "".join(f"from .{file.stem}_pb2 import *\n" for file in files)
-        hide = f"from .._secrets import hide\n\nhide(globals(), {with_secrets(repository)})\n"
+        hide = "from .._secrets import hide\n\nhide(globals())\n"
         (package / "__init__.py").write_text(f'"""The messages of the API."""\n\n{imports}{hide}')
-
-
-def with_secrets(repository: Path) -> list[str]:
-    """The messages that the Rust code keeps out of its logs."""
-    rust = (repository / SECRETS).read_text()
-    listed = rust.split("const WITH_SECRETS")[1].split("];")[0]
-    return re.findall(r'"\.(holdfast\.v1\.\w+)"', listed)
 
 
 def adapted(code: str) -> str:

@@ -267,7 +267,7 @@ var File_holdfast_v1_account_secrets_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_account_secrets_proto_rawDesc = "" +
 	"\n" +
-	"!holdfast/v1/account_secrets.proto\x12\vholdfast.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$holdfast/v1/credential_service.proto\"\xf6\x01\n" +
+	"!holdfast/v1/account_secrets.proto\x12\vholdfast.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$holdfast/v1/credential_service.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xf6\x01\n" +
 	"\x0eAccountSecrets\x129\n" +
 	"\vcredentials\x18\x01 \x03(\v2\x17.holdfast.v1.CredentialR\vcredentials\x126\n" +
 	"\bactivity\x18\x02 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x125\n" +
@@ -279,13 +279,13 @@ const file_holdfast_v1_account_secrets_proto_rawDesc = "" +
 	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12!\n" +
 	"\ftext_version\x18\x04 \x01(\tR\vtextVersion\x12\x16\n" +
 	"\x06source\x18\x05 \x01(\tR\x06source\x12\x16\n" +
-	"\x06origin\x18\x06 \x03(\tR\x06origin\"g\n" +
+	"\x06origin\x18\x06 \x03(\tR\x06origin\"m\n" +
 	"\n" +
 	"ConsentKey\x12\x18\n" +
 	"\apurpose\x18\x01 \x01(\tR\apurpose\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\fR\x05keyId\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x16\n" +
-	"\x06origin\x18\x04 \x03(\tR\x06originB7\n" +
+	"\x06origin\x18\x04 \x03(\tR\x06origin:\x04\x90\x8a#\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (
@@ -328,6 +328,7 @@ func file_holdfast_v1_account_secrets_proto_init() {
 		return
 	}
 	file_holdfast_v1_credential_service_proto_init()
+	file_holdfast_v1_method_rules_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

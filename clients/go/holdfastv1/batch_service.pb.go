@@ -314,7 +314,7 @@ const file_holdfast_v1_batch_service_proto_rawDesc = "" +
 	"\n" +
 	"\x1fholdfast/v1/batch_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1eholdfast/v1/method_rules.proto\"D\n" +
 	"\fBatchRequest\x124\n" +
-	"\x05calls\x18\x01 \x03(\v2\x18.holdfast.v1.BatchedCallB\x04\xe2A\x01\x02R\x05calls\"\xbe\x01\n" +
+	"\x05calls\x18\x01 \x03(\v2\x18.holdfast.v1.BatchedCallB\x04\xe2A\x01\x02R\x05calls\"\xc4\x01\n" +
 	"\vBatchedCall\x12\x1c\n" +
 	"\x06method\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06method\x12\x1e\n" +
 	"\arequest\x18\x02 \x01(\fB\x04\xe2A\x01\x02R\arequest\x12#\n" +
@@ -323,9 +323,9 @@ const file_holdfast_v1_batch_service_proto_rawDesc = "" +
 	"\vtraceparent\x18\x04 \x01(\tB\x04\xe2A\x01\x01R\vtraceparent\x12$\n" +
 	"\n" +
 	"tracestate\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\n" +
-	"tracestate\"E\n" +
+	"tracestate:\x04\x90\x8a#\x01\"E\n" +
 	"\rBatchResponse\x124\n" +
-	"\aanswers\x18\x01 \x03(\v2\x1a.holdfast.v1.BatchedAnswerR\aanswers\"\xfc\x01\n" +
+	"\aanswers\x18\x01 \x03(\v2\x1a.holdfast.v1.BatchedAnswerR\aanswers\"\x82\x02\n" +
 	"\rBatchedAnswer\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\x05R\x04code\x12\x1a\n" +
@@ -334,7 +334,7 @@ const file_holdfast_v1_batch_service_proto_rawDesc = "" +
 	"\adetails\x18\x05 \x01(\fR\adetails\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\tR\x06leader\x12&\n" +
 	"\fstaleness_ms\x18\a \x01(\x04H\x00R\vstalenessMs\x88\x01\x01\x12 \n" +
-	"\vtraceparent\x18\b \x01(\tR\vtraceparentB\x0f\n" +
+	"\vtraceparent\x18\b \x01(\tR\vtraceparent:\x04\x90\x8a#\x01B\x0f\n" +
 	"\r_staleness_ms2m\n" +
 	"\fBatchService\x12U\n" +
 	"\x05Batch\x12\x19.holdfast.v1.BatchRequest\x1a\x1a.holdfast.v1.BatchResponse\"\x13\x92\x8a#\x0f\b\x02\x10\x03\x18\x06 <(<2\x01*8\x010\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +

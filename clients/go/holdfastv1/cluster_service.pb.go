@@ -5077,10 +5077,10 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\n" +
 	"kept_state\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\tkeptState\x12;\n" +
 	"\acontext\x18\x02 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\x16\n" +
-	"\x14ReleaseStateResponse\"l\n" +
+	"\x14ReleaseStateResponse\"r\n" +
 	"\x13ExportStateResponse\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.holdfast.v1.StateHeaderH\x00R\x06header\x12\x16\n" +
-	"\x05chunk\x18\x02 \x01(\fH\x00R\x05chunkB\t\n" +
+	"\x05chunk\x18\x02 \x01(\fH\x00R\x05chunk:\x04\x90\x8a#\x01B\t\n" +
 	"\apayload\"\x99\x03\n" +
 	"\vStateHeader\x12\x1d\n" +
 	"\n" +

@@ -2581,9 +2581,9 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\apasskey\x18\a \x01(\v2\x14.holdfast.v1.PasskeyH\x00R\apasskey\x12'\n" +
 	"\x04totp\x18\b \x01(\v2\x11.holdfast.v1.TotpH\x00R\x04totp\x12C\n" +
 	"\x0erecovery_codes\x18\t \x01(\v2\x1a.holdfast.v1.RecoveryCodesH\x00R\rrecoveryCodesB\a\n" +
-	"\x05value\"(\n" +
+	"\x05value\".\n" +
 	"\fPasswordHash\x12\x18\n" +
-	"\x04hash\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04hash\"\xbb\x04\n" +
+	"\x04hash\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04hash:\x04\x90\x8a#\x01\"\xbb\x04\n" +
 	"\aPasskey\x12\x1b\n" +
 	"\x06raw_id\x18\x01 \x01(\fB\x04\xe2A\x01\x02R\x05rawId\x12#\n" +
 	"\n" +
@@ -2605,17 +2605,17 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x1cattestation_client_data_json\x18\f \x01(\fB\x04\xe2A\x01\x01R\x19attestationClientDataJsonB\x12\n" +
 	"\x10_backup_eligibleB\x0f\n" +
 	"\r_backup_stateB\x10\n" +
-	"\x0e_user_verified\"\xbb\x01\n" +
+	"\x0e_user_verified\"\xc1\x01\n" +
 	"\x04Totp\x12\x1c\n" +
 	"\x06secret\x18\x01 \x01(\fB\x04\xe2A\x01\x02R\x06secret\x12>\n" +
 	"\talgorithm\x18\x02 \x01(\x0e2\x1a.holdfast.v1.TotpAlgorithmB\x04\xe2A\x01\x01R\talgorithm\x12\x1c\n" +
 	"\x06digits\x18\x03 \x01(\rB\x04\xe2A\x01\x01R\x06digits\x127\n" +
-	"\x06period\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x06period\"F\n" +
+	"\x06period\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x06period:\x04\x90\x8a#\x01\"F\n" +
 	"\rRecoveryCodes\x125\n" +
-	"\x05codes\x18\x01 \x03(\v2\x19.holdfast.v1.RecoveryCodeB\x04\xe2A\x01\x02R\x05codes\"e\n" +
+	"\x05codes\x18\x01 \x03(\v2\x19.holdfast.v1.RecoveryCodeB\x04\xe2A\x01\x02R\x05codes\"k\n" +
 	"\fRecoveryCode\x12\x18\n" +
 	"\x04hash\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04hash\x12;\n" +
-	"\buse_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\auseTime\"\xc1\x01\n" +
+	"\buse_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\auseTime:\x04\x90\x8a#\x01\"\xc1\x01\n" +
 	"\rLoginActivity\x12<\n" +
 	"\flast_success\x18\x01 \x01(\v2\x19.holdfast.v1.LoginAttemptR\vlastSuccess\x12<\n" +
 	"\flast_failure\x18\x02 \x01(\v2\x19.holdfast.v1.LoginAttemptR\vlastFailure\x124\n" +
@@ -2745,7 +2745,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	" \x01(\v2\x19.holdfast.v1.LoginSessionB\x04\xe2A\x01\x01R\asession\x12#\n" +
 	"\n" +
 	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestIdB\x06\n" +
-	"\x04used\"\xf7\x01\n" +
+	"\x04used\"\xfd\x01\n" +
 	"\fLoginSession\x12$\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\n" +
@@ -2755,7 +2755,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x04json\x18\x04 \x01(\tH\x00R\x04json\x121\n" +
 	"\x03ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x03ttl\x12A\n" +
 	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x01R\n" +
-	"expireTimeB\a\n" +
+	"expireTime:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"\x9c\x02\n" +
 	"\x15CompleteLoginResponse\x126\n" +
 	"\bactivity\x18\x01 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x12+\n" +

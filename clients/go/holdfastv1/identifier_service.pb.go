@@ -809,7 +809,7 @@ const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x02R\acontext\"d\n" +
 	"\x19ReleaseIdentifierResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xc7\x03\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xcd\x03\n" +
 	"\x1dCreateVerificationCodeRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12F\n" +
 	"\n" +
@@ -821,13 +821,13 @@ const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
 	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x06 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x128\n" +
 	"\apurpose\x18\a \x01(\x0e2\x18.holdfast.v1.CodePurposeB\x04\xe2A\x01\x01R\apurpose\x12W\n" +
-	"\x13replaced_identifier\x18\b \x01(\v2 .holdfast.v1.IdentifierReferenceB\x04\xe2A\x01\x01R\x12replacedIdentifier\"\xba\x01\n" +
+	"\x13replaced_identifier\x18\b \x01(\v2 .holdfast.v1.IdentifierReferenceB\x04\xe2A\x01\x01R\x12replacedIdentifier:\x04\x90\x8a#\x01\"\xc0\x01\n" +
 	"\x1eCreateVerificationCodeResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"\xf4\x02\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken:\x04\x90\x8a#\x01\"\xfa\x02\n" +
 	"\x1dRedeemVerificationCodeRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x18\n" +
 	"\x04code\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x04code\x12#\n" +
@@ -836,7 +836,7 @@ const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x128\n" +
 	"\apurpose\x18\x05 \x01(\x0e2\x18.holdfast.v1.CodePurposeB\x04\xe2A\x01\x01R\apurpose\x12D\n" +
 	"\rpassword_hash\x18\x06 \x01(\v2\x19.holdfast.v1.PasswordHashB\x04\xe2A\x01\x01R\fpasswordHash\x12=\n" +
-	"\tread_mask\x18\a \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\x99\x01\n" +
+	"\tread_mask\x18\a \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\x99\x01\n" +
 	"\x1eRedeemVerificationCodeResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +

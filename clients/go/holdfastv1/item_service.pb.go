@@ -2896,7 +2896,7 @@ var File_holdfast_v1_item_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1eholdfast/v1/item_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_service.proto\x1a\x17holdfast/v1/batch.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xdd\x01\n" +
+	"\x1eholdfast/v1/item_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_service.proto\x1a\x17holdfast/v1/batch.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xe3\x01\n" +
 	"\x04Item\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
@@ -2905,21 +2905,21 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\vupdate_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12;\n" +
 	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTimeB\a\n" +
+	"expireTime:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"l\n" +
 	"\x0eGetItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12@\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"e\n" +
 	"\x0fGetItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xb1\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xb7\x01\n" +
 	"\x11LookupItemRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12$\n" +
 	"\n" +
 	"collection\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\n" +
 	"collection\x12\x16\n" +
 	"\x03key\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12@\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"\xc7\x01\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency:\x04\x90\x8a#\x01\"\xc7\x01\n" +
 	"\x12LookupItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12\x1d\n" +
 	"\n" +
@@ -2951,7 +2951,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x11ListItemsResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.holdfast.v1.ItemR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xc8\x03\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xce\x03\n" +
 	"\x0ePutItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
@@ -2965,13 +2965,13 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\t \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\n" +
-	" \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontextB\a\n" +
+	" \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"\x8f\x01\n" +
 	"\x0fPutItemResponse\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xff\x02\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\x85\x03\n" +
 	"\x11UpdateItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
@@ -2983,7 +2983,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\b \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
-	"\rremove_expiry\x18\t \x01(\bB\x04\xe2A\x01\x01R\fremoveExpiryB\a\n" +
+	"\rremove_expiry\x18\t \x01(\bB\x04\xe2A\x01\x01R\fremoveExpiry:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"\x92\x01\n" +
 	"\x12UpdateItemResponse\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12;\n" +
@@ -3033,7 +3033,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"G\n" +
 	"\x18DeleteCollectionResponse\x12+\n" +
-	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\"\xd2\x01\n" +
+	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\"\xd8\x01\n" +
 	"\rItemCondition\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3043,7 +3043,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x04etag\x18\x04 \x01(\tH\x00R\x04etag\x12\x14\n" +
 	"\x04data\x18\x05 \x01(\fH\x00R\x04data\x12\x14\n" +
 	"\x04json\x18\x06 \x01(\tH\x00R\x04json\x12'\n" +
-	"\x0eaccount_active\x18\a \x01(\bH\x00R\raccountActiveB\n" +
+	"\x0eaccount_active\x18\a \x01(\bH\x00R\raccountActive:\x04\x90\x8a#\x01B\n" +
 	"\n" +
 	"\bexpected\"{\n" +
 	"\rItemIncrement\x12\x14\n" +
@@ -3053,12 +3053,12 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\n" +
 	"\b_minimumB\n" +
 	"\n" +
-	"\b_maximum\"A\n" +
+	"\b_maximum\"G\n" +
 	"\n" +
 	"ItemUpdate\x12\x14\n" +
 	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x14\n" +
-	"\x04json\x18\x02 \x01(\tH\x00R\x04jsonB\a\n" +
-	"\x05value\"\xfc\x02\n" +
+	"\x04json\x18\x02 \x01(\tH\x00R\x04json:\x04\x90\x8a#\x01B\a\n" +
+	"\x05value\"\x82\x03\n" +
 	"\tItemWrite\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3073,7 +3073,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	" \x01(\bH\x00R\x04take\x12+\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12;\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTimeB\b\n" +
+	"expireTime:\x04\x90\x8a#\x01B\b\n" +
 	"\x06change\"\xba\x04\n" +
 	"\x0fTransactionPart\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +

@@ -513,6 +513,14 @@ var file_holdfast_v1_method_rules_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "bytes,71842,opt,name=method_rules",
 		Filename:      "holdfast/v1/method_rules.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.MessageOptions)(nil),
+		ExtensionType: (*bool)(nil),
+		Field:         71842,
+		Name:          "holdfast.v1.has_secrets",
+		Tag:           "varint,71842,opt,name=has_secrets",
+		Filename:      "holdfast/v1/method_rules.proto",
+	},
 }
 
 // Extension fields to descriptorpb.ServiceOptions.
@@ -529,6 +537,15 @@ var (
 	//
 	// optional holdfast.v1.MethodRules method_rules = 71842;
 	E_MethodRules = &file_holdfast_v1_method_rules_proto_extTypes[1]
+)
+
+// Extension fields to descriptorpb.MessageOptions.
+var (
+	// The message can contain secrets, or stored records with secrets. Nodes and the libraries for
+	// Rust, Python and TypeScript leave its fields out when they print it.
+	//
+	// optional bool has_secrets = 71842;
+	E_HasSecrets = &file_holdfast_v1_method_rules_proto_extTypes[2]
 )
 
 var File_holdfast_v1_method_rules_proto protoreflect.FileDescriptor
@@ -581,7 +598,9 @@ const file_holdfast_v1_method_rules_proto_rawDesc = "" +
 	"\x16AUDIT_ACTS_ON_ACCOUNTS\x10\x03\x12\x11\n" +
 	"\rAUDIT_EXPORTS\x10\x04:a\n" +
 	"\rservice_rules\x12\x1f.google.protobuf.ServiceOptions\x18\xa2\xb1\x04 \x01(\v2\x19.holdfast.v1.ServiceRulesR\fserviceRules:]\n" +
-	"\fmethod_rules\x12\x1e.google.protobuf.MethodOptions\x18\xa2\xb1\x04 \x01(\v2\x18.holdfast.v1.MethodRulesR\vmethodRulesB7\n" +
+	"\fmethod_rules\x12\x1e.google.protobuf.MethodOptions\x18\xa2\xb1\x04 \x01(\v2\x18.holdfast.v1.MethodRulesR\vmethodRules:B\n" +
+	"\vhas_secrets\x12\x1f.google.protobuf.MessageOptions\x18\xa2\xb1\x04 \x01(\bR\n" +
+	"hasSecretsB7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (
@@ -608,22 +627,24 @@ var file_holdfast_v1_method_rules_proto_goTypes = []any{
 	(*MethodRules)(nil),                 // 6: holdfast.v1.MethodRules
 	(*descriptorpb.ServiceOptions)(nil), // 7: google.protobuf.ServiceOptions
 	(*descriptorpb.MethodOptions)(nil),  // 8: google.protobuf.MethodOptions
+	(*descriptorpb.MessageOptions)(nil), // 9: google.protobuf.MessageOptions
 }
 var file_holdfast_v1_method_rules_proto_depIdxs = []int32{
-	0, // 0: holdfast.v1.ServiceRules.port:type_name -> holdfast.v1.ServiceRules.Port
-	1, // 1: holdfast.v1.MethodRules.effect:type_name -> holdfast.v1.MethodRules.Effect
-	2, // 2: holdfast.v1.MethodRules.route:type_name -> holdfast.v1.MethodRules.Route
-	3, // 3: holdfast.v1.MethodRules.permit:type_name -> holdfast.v1.MethodRules.Permit
-	4, // 4: holdfast.v1.MethodRules.audit:type_name -> holdfast.v1.MethodRules.Audit
-	7, // 5: holdfast.v1.service_rules:extendee -> google.protobuf.ServiceOptions
-	8, // 6: holdfast.v1.method_rules:extendee -> google.protobuf.MethodOptions
-	5, // 7: holdfast.v1.service_rules:type_name -> holdfast.v1.ServiceRules
-	6, // 8: holdfast.v1.method_rules:type_name -> holdfast.v1.MethodRules
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	7, // [7:9] is the sub-list for extension type_name
-	5, // [5:7] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	0,  // 0: holdfast.v1.ServiceRules.port:type_name -> holdfast.v1.ServiceRules.Port
+	1,  // 1: holdfast.v1.MethodRules.effect:type_name -> holdfast.v1.MethodRules.Effect
+	2,  // 2: holdfast.v1.MethodRules.route:type_name -> holdfast.v1.MethodRules.Route
+	3,  // 3: holdfast.v1.MethodRules.permit:type_name -> holdfast.v1.MethodRules.Permit
+	4,  // 4: holdfast.v1.MethodRules.audit:type_name -> holdfast.v1.MethodRules.Audit
+	7,  // 5: holdfast.v1.service_rules:extendee -> google.protobuf.ServiceOptions
+	8,  // 6: holdfast.v1.method_rules:extendee -> google.protobuf.MethodOptions
+	9,  // 7: holdfast.v1.has_secrets:extendee -> google.protobuf.MessageOptions
+	5,  // 8: holdfast.v1.service_rules:type_name -> holdfast.v1.ServiceRules
+	6,  // 9: holdfast.v1.method_rules:type_name -> holdfast.v1.MethodRules
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	8,  // [8:10] is the sub-list for extension type_name
+	5,  // [5:8] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_method_rules_proto_init() }
@@ -638,7 +659,7 @@ func file_holdfast_v1_method_rules_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_method_rules_proto_rawDesc), len(file_holdfast_v1_method_rules_proto_rawDesc)),
 			NumEnums:      5,
 			NumMessages:   2,
-			NumExtensions: 2,
+			NumExtensions: 3,
 			NumServices:   0,
 		},
 		GoTypes:           file_holdfast_v1_method_rules_proto_goTypes,

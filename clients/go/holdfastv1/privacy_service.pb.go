@@ -2550,13 +2550,13 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x1bBatchGetPurposeKeysResponse\x12+\n" +
 	"\x04keys\x18\x01 \x03(\v2\x17.holdfast.v1.PurposeKeyR\x04keys\x12&\n" +
 	"\x0fnot_found_names\x18\x02 \x03(\tR\rnotFoundNames\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"e\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"k\n" +
 	"\n" +
 	"PurposeKey\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12!\n" +
-	"\fdecrypt_only\x18\x04 \x01(\bR\vdecryptOnly\"\xb4\x01\n" +
+	"\fdecrypt_only\x18\x04 \x01(\bR\vdecryptOnly:\x04\x90\x8a#\x01\"\xb4\x01\n" +
 	"\x19ExportPersonalDataRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12@\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\x12;\n" +

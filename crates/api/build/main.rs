@@ -3,41 +3,15 @@
 //! serves it through reflection. The other contains everything. From it, messages and services are
 //! generated twice, for tonic and for the simulator's tonic. The storage crate compiles the stored
 //! records in `holdfast/storage`. [`methods`] makes a table from the options of the methods.
+//! [`secrets`] finds the messages that must not be printed.
 
 mod methods;
+mod secrets;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use protox::prost::Message;
-
-/// Messages that contain secrets, or stored records with secrets.
-const WITH_SECRETS: &[&str] = &[
-    ".holdfast.v1.BatchedCall",
-    ".holdfast.v1.BatchedAnswer",
-    ".holdfast.v1.PurposeKey",
-    ".holdfast.v1.ConsentKey",
-    ".holdfast.v1.Item",
-    ".holdfast.v1.ItemCondition",
-    ".holdfast.v1.ItemWrite",
-    ".holdfast.v1.ItemUpdate",
-    ".holdfast.v1.LoginSession",
-    ".holdfast.v1.LookupItemRequest",
-    ".holdfast.v1.UpdateItemRequest",
-    ".holdfast.v1.PutItemRequest",
-    ".holdfast.v1.PasswordHash",
-    ".holdfast.v1.Totp",
-    ".holdfast.v1.RecoveryCode",
-    ".holdfast.v1.CreateVerificationCodeRequest",
-    ".holdfast.v1.CreateVerificationCodeResponse",
-    ".holdfast.v1.RedeemVerificationCodeRequest",
-    ".holdfast.v1.ExportStateResponse",
-    ".holdfast.internal.v1.ForwardRequest",
-    ".holdfast.internal.v1.ForwardReply",
-    ".holdfast.internal.v1.AppendRequest",
-    ".holdfast.internal.v1.SnapshotChunk",
-    ".holdfast.internal.v1.SnapshotRow",
-];
 
 fn main() -> Result<(), Box<dyn Error>> {
     // The path is read at run time, because clones may share a target directory with this compiled
@@ -53,14 +27,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(out.join("methods.rs"), methods::generate(&api.descriptor_pool())?)?;
     let everything = out.join("everything.bin");
     let all: Vec<PathBuf> = public.into_iter().chain(internal).collect();
-    std::fs::write(
-        &everything,
-        compile(&root, &all)?.file_descriptor_set().encode_to_vec(),
-    )?;
+    let compiled = compile(&root, &all)?;
+    std::fs::write(&everything, compiled.file_descriptor_set().encode_to_vec())?;
+    let with_secrets = secrets::marked(&compiled.descriptor_pool())?;
+    std::fs::write(out.join("secrets.rs"), secrets::generate(&with_secrets))?;
 
     // `src/secrets.rs` has a `Debug` for these messages that leaves the secrets out.
     let mut config = prost_build::Config::new();
-    config.skip_debug(WITH_SECRETS);
+    config.skip_debug(
+        with_secrets
+            .iter()
+            .map(|message| format!(".{}", message.full_name())),
+    );
     // `src/item_limits.rs` finds the descriptor of a request by its name.
     config.enable_type_names();
     // Ordered maps make simulated runs repeatable. Bytes fields share the buffer of the message.

@@ -3,7 +3,7 @@
 import builtins
 import contextlib
 import hmac
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from google.protobuf.message import Message
@@ -42,12 +42,13 @@ class Secret:
         return "<secret>"
 
 
-def hide(package: Mapping[str, Any], with_secrets: Sequence[str]) -> None:
-    """Makes `repr` and `str` omit the fields of these messages, and of those that contain them."""
+def hide(package: Mapping[str, Any]) -> None:
+    """Makes `repr` and `str` omit the fields of marked messages, and of those that contain them."""
+    option = package["has_secrets"]
 
     def has_secrets(message: Any, around: tuple[Any, ...]) -> bool:
         parts = {field.message_type for field in message.fields} - {None, *around}
-        return message.full_name in with_secrets or any(
+        return bool(message.GetOptions().Extensions[option]) or any(
             has_secrets(part, (*around, message)) for part in parts
         )
 
