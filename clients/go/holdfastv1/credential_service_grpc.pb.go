@@ -41,8 +41,8 @@ const (
 // without this service.
 //
 // Only GetLoginRecord and `AccountSecrets` have secrets. They are not part of accounts, logs and
-// metrics. An export therefore does not restore credentials. A backup does: it has the whole state,
-// from `ClusterService.ExportState`.
+// metrics. An export has credentials only on request. A backup always has them, with the whole
+// state from `ClusterService.ExportState`.
 //
 // What a login has used up stays used, also if the same secret is written back, added again, merged
 // or imported. A new password ends the account's verification codes and its count of failed logins.
@@ -170,8 +170,8 @@ func (c *credentialServiceClient) CompleteLogin(ctx context.Context, in *Complet
 // without this service.
 //
 // Only GetLoginRecord and `AccountSecrets` have secrets. They are not part of accounts, logs and
-// metrics. An export therefore does not restore credentials. A backup does: it has the whole state,
-// from `ClusterService.ExportState`.
+// metrics. An export has credentials only on request. A backup always has them, with the whole
+// state from `ClusterService.ExportState`.
 //
 // What a login has used up stays used, also if the same secret is written back, added again, merged
 // or imported. A new password ends the account's verification codes and its count of failed logins.

@@ -2998,12 +2998,12 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x05 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"A\n" +
 	"\x12DeleteItemResponse\x12+\n" +
-	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\"\x8d\x01\n" +
+	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\"\x93\x01\n" +
 	"\x0fTakeItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12#\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
-	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\xc5\x01\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext:\x04\x90\x8a#\x01\"\xc5\x01\n" +
 	"\x10TakeItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12\x1d\n" +

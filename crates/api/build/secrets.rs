@@ -3,9 +3,6 @@
 use heck::{ToSnakeCase, ToUpperCamelCase};
 use protox::prost_reflect::{DescriptorPool, MessageDescriptor};
 
-/// This oneof has no `Debug` at all.
-const WITHOUT_DEBUG: &str = "holdfast.v1.ExportStateResponse.payload";
-
 /// The messages that have the option.
 pub(crate) fn marked(pool: &DescriptorPool) -> Result<Vec<MessageDescriptor>, &'static str> {
     let option = pool
@@ -27,7 +24,7 @@ pub(crate) fn generate(messages: &[MessageDescriptor]) -> String {
     for message in messages {
         types.push(rust_path(message.full_name()));
         for oneof in message.oneofs() {
-            if !oneof.is_synthetic() && oneof.full_name() != WITHOUT_DEBUG {
+            if !oneof.is_synthetic() {
                 types.push(rust_path(oneof.full_name()));
             }
         }
