@@ -16,7 +16,7 @@ pub(crate) struct Language {
     /// Runs the linter, the type checker and the tests. It leaves the tests' JUnit reports in
     /// `$OUT`, and may keep tools in `$CACHE`.
     pub(crate) check: &'static str,
-    /// Leaves the packages in `$OUT`.
+    /// Leaves the packages of `$VERSION` in `$OUT`.
     pub(crate) package: Option<&'static str>,
 }
 
@@ -102,7 +102,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             r#"
             mvn --batch-mode --quiet --projects '!:ycsb' -DskipTests package
             cp pom.xml "$OUT/holdfast-parent.pom"
-            for jar in {.,../../integrations}/*/target/holdfast-*.jar; do
+            for jar in {.,../../integrations}/*/target/holdfast-*-"$VERSION".jar; do
                 cp "$jar" "$OUT"
                 cp "${jar%/target/*}/pom.xml" "$OUT/$(basename "$jar" .jar).pom"
             done
@@ -123,7 +123,7 @@ impl Language {
     /// The command that runs one of the scripts.
     pub(crate) fn command(&self, script: &str, out: &Path) -> Command {
         let mut command = self.shell(script);
-        command.env("OUT", out);
+        command.env("OUT", out).env("VERSION", env!("CARGO_PKG_VERSION"));
         command
     }
 

@@ -5,12 +5,13 @@
 //! * `month` does what operators do in a month;
 //! * `generate` generates accounts for imports;
 //! * `pages` updates the pages and the OpenAPI document that are generated from the code;
-//! * `package` makes the packages of a release.
+//! * `package` makes the packages, and `release` all files of a release.
 //!
 //! This crate has no dependencies from the registry, so that a new developer's first command
 //! compiles in a second or two. It talks to running nodes only through the `holdfast` command, as a
 //! user would.
 
+mod arch;
 mod bench;
 mod clients;
 mod commands;
@@ -27,11 +28,13 @@ mod package;
 mod pages;
 mod prerequisites;
 mod random;
+mod release;
 mod rocksdb;
 mod settings;
 mod sim;
 mod test;
 mod up;
+mod version;
 mod workspace;
 
 use std::process::ExitCode;
@@ -45,7 +48,7 @@ cargo xtask COMMAND
   up                 build Holdfast and start three nodes on this machine, except those already running
   down [--wipe]      stop the nodes; --wipe also deletes their data
   test [STEP ...]    run all checks of CI in order, or only these steps:
-                     fmt, pages, clippy, deny, unit, doc-tests, sim-build, sim, seeds, clients, e2e,
+                     fmt, pages, scripts, clippy, deny, unit, doc-tests, sim-build, sim, seeds, clients, e2e,
                      porcupine, tour, docs
   test upgrade       build each release, and test an upgrade from it and the way back
   test advisories    look the dependencies up in the RustSec database, which needs the internet
@@ -72,6 +75,13 @@ cargo xtask COMMAND
   package [--binary FILE] [--out DIR] [--only program | libraries]
                      make a tarball and a Debian package in target/dist, from a release build or the given program,
                      and the jars, the wheel and the npm tarball of the client libraries
+  release [--only program,image,libraries,chart] [--arch amd64 | arm64] [--binary FILE] [--out DIR] [--tag TAG]
+                     make all files of a release in target/dist, with checksums and bills of materials;
+                     --tag also checks the tag's name, and that the changelog is finished
+  release --install-tools [OPTION ...]
+                     only install the tools that a release with these options needs
+  release --set-version VERSION
+                     write the version to Cargo.toml, and to all files that repeat it
 ";
 
 fn main() -> ExitCode {
@@ -91,6 +101,7 @@ fn main() -> ExitCode {
         "generate" => generate::run(&args),
         "pages" => pages::write(),
         "package" => package::run(&args),
+        "release" => release::run(&args),
         "help" | "-h" | "--help" => {
             print!("{USAGE}");
             return ExitCode::SUCCESS;

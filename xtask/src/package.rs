@@ -4,14 +4,15 @@
 //! and the unit and the configuration from `cluster/`. All times in them are those of the commit.
 
 mod debian;
-mod notices;
+pub(crate) mod notices;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::arch::Arch;
 use crate::workspace::output_of;
-use crate::{Failure, clients, prerequisites, workspace};
+use crate::{Failure, clients, workspace};
 
 /// The files and directories of the documentation. Their places stay the same, so that the links
 /// between the pages work.
@@ -50,9 +51,20 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         }
     }
     if binary.is_none() && only != Some("libraries") {
-        prerequisites::ensure()?;
-        binary = Some(workspace::build("holdfast-cli", "holdfast", true)?);
+        binary = Some(Arch::named(std::env::consts::ARCH)?.build()?);
     }
+    let out = output_directory(out)?;
+    if let Some(binary) = binary.filter(|_| only != Some("libraries")) {
+        program(&binary, &out)?;
+    }
+    if only != Some("program") {
+        libraries(&out.join("libraries"))?;
+    }
+    Ok(())
+}
+
+/// Creates the given directory or an empty `target/dist`, and returns its absolute path.
+pub(crate) fn output_directory(out: Option<PathBuf>) -> Result<PathBuf, Failure> {
     let out = match out {
         Some(out) => out,
         None => {
@@ -64,17 +76,10 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         }
     };
     create_directory(&out)?;
-    let out = fs::canonicalize(&out).map_err(|why| format!("cannot find {}: {why}", out.display()))?;
-    if let Some(binary) = binary.filter(|_| only != Some("libraries")) {
-        program(&binary, &out)?;
-    }
-    if only != Some("program") {
-        libraries(&out.join("libraries"))?;
-    }
-    Ok(())
+    fs::canonicalize(&out).map_err(|why| format!("cannot find {}: {why}", out.display()))
 }
 
-fn libraries(out: &Path) -> Result<(), Failure> {
+pub(crate) fn libraries(out: &Path) -> Result<(), Failure> {
     create_directory(out)?;
     for language in &clients::LANGUAGES {
         match (language.package, language.missing()) {
@@ -91,7 +96,7 @@ fn libraries(out: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn program(binary: &Path, out: &Path) -> Result<(), Failure> {
+pub(crate) fn program(binary: &Path, out: &Path) -> Result<(), Failure> {
     let stage = Stage::new(out.join("stage"), binary)?;
     println!("{}", tarball(&stage, out)?.display());
     if workspace::installed("dpkg-deb") {
@@ -102,11 +107,23 @@ fn program(binary: &Path, out: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The version that a program prints.
+pub(crate) fn version_of(binary: &Path) -> Result<String, Failure> {
+    // A bare name would be looked up in the `PATH`.
+    let mut program = Arch::of_program(binary)?.command(&Path::new(".").join(binary));
+    let about = output_of("`holdfast --version`", program.arg("--version").output())?;
+    let version = about.split_whitespace().nth(1);
+    Ok(version
+        .ok_or("`holdfast --version` prints no version")?
+        .to_owned())
+}
+
 /// A directory for the contents of the packages. It is deleted at the end.
 struct Stage {
     directory: PathBuf,
     /// The stripped program.
     program: PathBuf,
+    arch: Arch,
     version: String,
     /// The time of the commit, in seconds since 1970. All files get it.
     epoch: String,
@@ -120,21 +137,19 @@ impl Stage {
         let _ = fs::remove_dir_all(&directory);
         create_directory(&directory)?;
         let program = directory.join("holdfast");
-        let mut strip = Command::new("strip");
+        let arch = Arch::of_program(binary)?;
+        let mut strip = Command::new(arch.tool("strip"));
         strip.arg("-o").arg(&program).arg(binary);
         output_of("strip", strip.output())?;
-        let about = output_of("holdfast", Command::new(&program).arg("--version").output())?;
-        let version = about
-            .split_whitespace()
-            .nth(1)
-            .ok_or("`holdfast --version` prints no version")?;
+        let version = version_of(&program)?;
         let epoch = workspace::git(&["log", "-1", "--format=%ct"])?.trim().to_owned();
         Ok(Stage {
             directory,
             program,
-            version: version.to_owned(),
+            arch,
+            version,
             epoch,
-            notices: notices::text()?,
+            notices: notices::text(arch)?,
         })
     }
 
@@ -163,7 +178,7 @@ impl Drop for Stage {
 
 /// Makes `holdfast-VERSION-ARCHITECTURE-linux.tar.gz`.
 fn tarball(stage: &Stage, out: &Path) -> Result<PathBuf, Failure> {
-    let name = format!("holdfast-{}-{}-linux", stage.version, std::env::consts::ARCH);
+    let name = format!("holdfast-{}-{}-linux", stage.version, stage.arch.cpu);
     let root = stage.directory.join(&name);
     stage.document(&root)?;
     copy(&stage.program, &root.join("bin/holdfast"))?;

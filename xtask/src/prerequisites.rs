@@ -43,7 +43,7 @@ pub(crate) fn ensure_compilers() -> Result<(), Failure> {
 }
 
 /// The missing packages with their Debian names, and what each is needed for.
-fn missing() -> Vec<(&'static str, &'static str)> {
+pub(crate) fn missing() -> Vec<(&'static str, &'static str)> {
     let mut missing = Vec::new();
     if !runs("c++") || !runs("cc") {
         missing.push(("g++", "RocksDB is written in C++"));

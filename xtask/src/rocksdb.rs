@@ -18,13 +18,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::arch::{AMD64, Arch};
 use crate::{Failure, workspace};
 
 /// Number of source files that are compiled as one. This needs 0.5 GB of memory. More files would
 /// need more memory and save little time.
 const FILES_AT_ONCE: usize = 16;
 
-/// The flags that the crate's build script uses on x86-64 Linux, and those of `.cargo/config.toml`.
+/// The flags that the crate's build script uses on Linux.
 const FLAGS: &[&str] = &[
     "-O3",
     "-fPIC",
@@ -34,8 +35,8 @@ const FLAGS: &[&str] = &[
     "-w",
     "-include",
     "cstdint",
-    "-msse4.2",
-    "-mpclmul",
+];
+const DEFINITIONS: &[&str] = &[
     "-DNDEBUG=1",
     "-DLZ4=1",
     "-DZSTD=1",
@@ -77,12 +78,17 @@ pub(crate) fn ensure() -> Result<(), Failure> {
     if !usual || std::env::var_os("ROCKSDB_LIB_DIR").is_some() {
         return Ok(());
     }
-    let sources = Sources::find()?;
+    write_cargo_config(&library(AMD64)?)
+}
+
+/// The directory with the library for an architecture. It is compiled if necessary.
+pub(crate) fn library(arch: Arch) -> Result<PathBuf, Failure> {
+    let sources = Sources::find(arch)?;
     let directory = workspace::cache()?.join("rocksdb").join(sources.key()?);
     if !directory.join("librocksdb.a").exists() {
         sources.compile(&directory)?;
     }
-    write_cargo_config(&directory)
+    Ok(directory)
 }
 
 /// Writes the file that `.cargo/config.toml` includes, unless it is up to date.
@@ -102,13 +108,15 @@ fn write_cargo_config(directory: &Path) -> Result<(), Failure> {
 /// The directories with the sources of RocksDB, and of the compression libraries whose headers it
 /// needs.
 struct Sources {
+    /// What they are compiled for.
+    arch: Arch,
     rocksdb: PathBuf,
     lz4: PathBuf,
     zstd: PathBuf,
 }
 
 impl Sources {
-    fn find() -> Result<Self, Failure> {
+    fn find(arch: Arch) -> Result<Self, Failure> {
         let directories = workspace::package_directories()?;
         let package = |name: &str| {
             directories
@@ -121,21 +129,26 @@ impl Sources {
                 .ok_or_else(|| format!("`cargo metadata` does not list the package {name}"))
         };
         Ok(Sources {
+            arch,
             rocksdb: package("librocksdb-sys")?,
             lz4: package("lz4-sys")?.join("liblz4/lib"),
             zstd: package("zstd-sys")?.join("zstd/lib"),
         })
     }
 
+    fn flags(&self) -> Vec<&str> {
+        [FLAGS, self.arch.crc_flags, DEFINITIONS].concat()
+    }
+
     /// The name of the output directory. It is different for each release of RocksDB, compiler and
     /// set of flags.
     fn key(&self) -> Result<String, Failure> {
-        let compiler = Command::new("c++")
+        let compiler = Command::new(self.arch.tool("c++"))
             .arg("--version")
             .output()
             .map_err(|why| format!("cannot run c++: {why}"))?;
         let mut hasher = DefaultHasher::new();
-        (compiler.stdout, FLAGS, FILES_AT_ONCE).hash(&mut hasher);
+        (compiler.stdout, self.flags(), FILES_AT_ONCE).hash(&mut hasher);
         let release = self.rocksdb.file_name().unwrap_or_default().to_string_lossy();
         Ok(format!("{release}-{:016x}", hasher.finish()))
     }
@@ -211,7 +224,10 @@ impl Sources {
         }
         let library = work.join("librocksdb.a");
         let objects = objects.into_inner().unwrap_or_default();
-        run(Command::new("ar").arg("crs").arg(&library).args(objects))?;
+        run(Command::new(self.arch.tool("ar"))
+            .arg("crs")
+            .arg(&library)
+            .args(objects))?;
         fs::create_dir_all(directory)
             .and_then(|()| fs::rename(&library, directory.join("librocksdb.a")))
             .and_then(|()| fs::remove_dir_all(&work))
@@ -238,8 +254,8 @@ impl Sources {
             flag.push(path);
             flag
         };
-        let mut compiler = Command::new("c++");
-        compiler.args(FLAGS).args([
+        let mut compiler = Command::new(self.arch.tool("c++"));
+        compiler.args(self.flags()).args([
             include(self.rocksdb.join("rocksdb/include")),
             include(self.rocksdb.join("rocksdb")),
             include(self.rocksdb.clone()),

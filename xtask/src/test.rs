@@ -16,7 +16,7 @@ mod links;
 mod modules;
 mod releases;
 mod tally;
-mod tools;
+pub(crate) mod tools;
 mod tour;
 
 use std::fs;
@@ -26,7 +26,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use crate::{Failure, clients, package, pages, prerequisites, rocksdb, sim, workspace};
+use crate::{Failure, clients, package, pages, prerequisites, rocksdb, sim, version, workspace};
 use background::Background;
 use tally::Tally;
 
@@ -34,10 +34,10 @@ use tally::Tally;
 const STEPS: [(&str, &str); 19] = [
     (
         "fmt",
-        "formatting, files that are never compiled, ignored tests, and circles of imports",
+        "formatting, files that are never compiled, ignored tests, circles of imports, and the version",
     ),
     ("pages", "links between pages, and pages made from the code"),
-    ("scripts", "lints of the scripts in tests/pods"),
+    ("scripts", "lints of the shell scripts and of the workflows"),
     ("clippy", "lints, warnings denied"),
     ("deny", "licences, bans, sources"),
     ("advisories", "known vulnerabilities of dependencies"),
@@ -71,6 +71,9 @@ const STEPS: [(&str, &str); 19] = [
 /// The steps that run only when they are named, because they need the internet, old builds or a
 /// container engine.
 const ONLY_BY_NAME: [&str; 4] = ["advisories", "upgrade", "image", "pods"];
+
+/// The steps that compile nothing, and so need no RocksDB.
+const WITHOUT_BUILD: [&str; 4] = ["fmt", "scripts", "deny", "advisories"];
 
 /// The packages with tests that exist only in the simulation. In each package, these tests are a
 /// separate program called `simulated`.
@@ -155,9 +158,12 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
 
 /// Installs what these steps need. The downloads go on while RocksDB is compiled.
 fn set_up(steps: &[&str], is_strict: bool) -> Result<(), Failure> {
-    prerequisites::ensure_compilers()?;
+    let builds = steps.iter().any(|step| !WITHOUT_BUILD.contains(step));
+    if builds {
+        prerequisites::ensure_compilers()?;
+    }
     std::thread::scope(|scope| {
-        let compiling = scope.spawn(rocksdb::ensure);
+        let compiling = scope.spawn(|| if builds { rocksdb::ensure() } else { Ok(()) });
         let installed = tools::install(steps);
         compiling.join().map_err(|_| "the build of RocksDB panicked")??;
         match installed {
@@ -257,6 +263,7 @@ fn step(name: &str, skips: &Path, tally: &mut Tally) -> Result<StepEnd, Failure>
                 .and_then(|()| modules::check())
                 .and_then(|()| ignored::check())
                 .and_then(|()| circles::check())
+                .and_then(|()| version::check())
             {
                 return Ok(StepEnd::Failed(why));
             }
@@ -374,11 +381,14 @@ fn make_package(binary: &Path, out: &Path) -> Result<(), Failure> {
 }
 
 fn check_scripts(tally: &mut Tally) -> Result<StepEnd, Failure> {
-    if !workspace::installed("shellcheck") {
-        return Ok(StepEnd::Skipped("shellcheck is not installed".to_owned()));
+    if let Some(tool) = tools::missing(&["scripts"]).first() {
+        return Ok(StepEnd::Skipped(format!("{tool} is not installed")));
     }
     let mut command = Command::new("sh");
-    command.args(["-c", "shellcheck tests/pods/*.sh"]);
+    command.args([
+        "-c",
+        "shellcheck tests/pods/*.sh xtask/src/release/*.sh && actionlint",
+    ]);
     stream(command.current_dir(workspace::root()), tally)
 }
 
@@ -542,6 +552,19 @@ fn read_lines(pipe: impl Read + Send + 'static, lines: mpsc::Sender<Vec<u8>>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_workflow_runs_each_step_but_pods() {
+        let workflow = workspace::read(".github/workflows/test.yml").unwrap();
+        let jobs = workflow
+            .lines()
+            .filter_map(|line| line.strip_prefix("          - "));
+        let mut found: Vec<&str> = jobs.flat_map(|job| job.split(' ')).chain(["pods"]).collect();
+        let mut steps = STEPS.map(|(name, _)| name);
+        found.sort_unstable();
+        steps.sort_unstable();
+        assert_eq!(found, steps);
+    }
 
     #[test]
     fn each_kind_of_skip_fails_its_step_only_in_ci() {

@@ -18,6 +18,11 @@ pub(crate) fn root() -> PathBuf {
         .map_or_else(|| PathBuf::from("."), Path::to_path_buf)
 }
 
+/// The text of a file, given by its path from the root.
+pub(crate) fn read(file: &str) -> Result<String, Failure> {
+    std::fs::read_to_string(root().join(file)).map_err(|why| format!("cannot read {file}: {why}"))
+}
+
 /// What all clones share: `$XDG_CACHE_HOME/holdfast`, or that below the home directory.
 pub(crate) fn cache() -> Result<PathBuf, Failure> {
     let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".cache"));

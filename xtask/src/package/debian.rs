@@ -39,8 +39,7 @@ pub(super) fn package(stage: &Stage, out: &Path) -> Result<PathBuf, Failure> {
     for (from, to) in FILES {
         copy(&workspace::root().join(from), &root.join(to))?;
     }
-    let architecture = output_of("dpkg", Command::new("dpkg").arg("--print-architecture").output())?;
-    let architecture = architecture.trim();
+    let architecture = stage.arch.name;
     write(&root.join("DEBIAN/conffiles"), "/etc/holdfast/node.toml\n")?;
     write(
         &root.join("DEBIAN/control"),
@@ -73,13 +72,24 @@ fn libraries(stage: &Stage) -> Result<String, Failure> {
         "Source: holdfast\n\nPackage: holdfast\nArchitecture: any\n",
     )?;
     let mut find = Command::new("dpkg-shlibdeps");
+    if let Some(root) = stage.arch.cross_root() {
+        find.arg(format!("-l{root}/lib"))
+            .env("DEB_HOST_ARCH", stage.arch.name);
+    }
     find.arg("-O").arg(&stage.program).current_dir(&sources);
     let found = output_of("dpkg-shlibdeps", find.output())?;
     found
         .trim()
         .strip_prefix("shlibs:Depends=")
-        .map(str::to_owned)
+        .map(|depends| native_names(depends, stage.arch.name))
         .ok_or_else(|| format!("dpkg-shlibdeps printed {found:?}"))
+}
+
+/// For a cross build, dpkg-shlibdeps names the cross compiler's copies of the libraries.
+fn native_names(depends: &str, arch: &str) -> String {
+    depends
+        .replace(&format!("-{arch}-cross"), "")
+        .replace(&format!(":{arch}"), "")
 }
 
 /// The size of a directory, KiB.
@@ -109,4 +119,13 @@ fn control(version: &str, architecture: &str, libraries: &str, kib: u64) -> Stri
          It keeps emails, phone numbers and user names unique, survives the loss of any\n \
          minority of its nodes, and makes every write safe to retry.\n"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_cross_build_depends_on_the_packages_of_its_target() {
+        let found = super::native_names("libc6:arm64 (>= 2.36), libgcc-s1-arm64-cross (>= 4.2)", "arm64");
+        assert_eq!(found, "libc6 (>= 2.36), libgcc-s1 (>= 4.2)");
+    }
 }

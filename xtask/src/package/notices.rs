@@ -6,20 +6,26 @@ use std::fs;
 use std::path::Path;
 
 use crate::Failure;
+use crate::arch::Arch;
 use crate::workspace::{self, output_of};
 
 /// Directories in the sources of C libraries. Their files are not part of the program, and may have
 /// other licences.
 const NOT_LINKED: [&str; 4] = ["examples", "programs", "snappy", "tests"];
 
-/// Lists the libraries with their licences, followed by the texts.
-pub(super) fn text() -> Result<String, Failure> {
+/// The libraries in the program, as `NAME-VERSION`, with their licences.
+pub(crate) fn linked(arch: Arch) -> Result<BTreeMap<String, String>, Failure> {
     let mut tree = workspace::cargo();
     tree.args(["tree", "--package", "holdfast-cli", "--edges", "normal"])
-        .args(["--prefix", "none", "--format", "{p}|{l}", "--locked"]);
+        .args(["--prefix", "none", "--format", "{p}|{l}", "--locked"])
+        .args(["--target", &arch.target()]);
     let tree = output_of("`cargo tree`", tree.output())?;
-    let libraries = libraries(&tree);
+    Ok(libraries(&tree))
+}
 
+/// Lists the libraries with their licences, followed by the texts.
+pub(super) fn text(arch: Arch) -> Result<String, Failure> {
+    let libraries = linked(arch)?;
     let directories = workspace::package_directories()?;
     let mut users: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for name in libraries.keys() {

@@ -1,4 +1,4 @@
-//! Installs the programs that the steps of `cargo xtask test` need besides the compiler.
+//! Installs the programs that `cargo xtask test` and `release` need besides the compiler.
 //!
 //! Most come from Debian. Those that Debian 12 lacks come from conda-forge if micromamba is there,
 //! and are kept in the user's cache. A test whose program is still missing reports a skip.
@@ -17,11 +17,12 @@ enum Source {
     Debian(&'static str),
     /// A package of conda-forge, and those of its programs that go into the `PATH`.
     CondaForge(&'static str, &'static str),
-    /// A script that installs a program of npm or Go in `$TOOLS/bin`.
+    /// A script that installs a program of npm or Go in `$TOOLS/bin`, or a target of Rust.
     Script(&'static str),
 }
 
-/// The steps that need a tool, its source, and a script that succeeds if it is installed.
+/// The steps that need a tool, its source, and a script that succeeds if it is installed. The
+/// parts of a release count as steps, and begin with `release:`.
 type Tool = (&'static str, Source, &'static str);
 
 #[rustfmt::skip]
@@ -29,26 +30,30 @@ static TOOLS: &[Tool] = &[
     ("unit", Debian("fiu-utils"), "type fiu-run"),
     ("unit e2e pods", Debian("iproute2"), "type ip"),
     ("clients e2e tour pods", Debian("curl jq"), "type curl jq"),
-    ("e2e image pods", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
+    ("e2e image pods release:program", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
     ("clients e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
     ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
     ("e2e", Debian("pgbouncer"), "type pgbouncer || ls /usr/sbin/pgbouncer"),
     ("e2e pods", Debian("openssl"), "type openssl"),
     ("e2e", Debian("prometheus"), "type promtool"),
     ("clients e2e", Debian("chromium chromium-driver"), "type chromium chromedriver"),
-    ("clients e2e", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),
-    ("clients e2e", Debian("default-jdk-headless"), "type javac"),
-    ("clients e2e", Debian("maven"), "type mvn"),
-    ("image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
+    ("clients e2e release:libraries", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),
+    ("clients e2e release:libraries", Debian("default-jdk-headless"), "type javac"),
+    ("clients e2e release:libraries", Debian("maven"), "type mvn"),
+    ("image release:image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
     ("pods", Debian("mmdebstrap runc catatonit nftables"), "type mmdebstrap runc catatonit nft"),
     ("scripts", Debian("shellcheck"), "type shellcheck"),
+    ("release:cross", Debian("g++-aarch64-linux-gnu qemu-user arch-test"), "type aarch64-linux-gnu-g++ qemu-aarch64 arch-test"),
+    ("release:cross", Script("rustup target add aarch64-unknown-linux-gnu"), r#"ls "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)""#),
+    ("release:program", CondaForge("syft", "syft"), "type syft"),
+    ("scripts", CondaForge("actionlint", "actionlint"), "type actionlint"),
     ("unit sim e2e", CondaForge("cargo-nextest", "cargo-nextest"), "type cargo-nextest"),
     ("deny advisories", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
-    ("clients e2e", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
+    ("clients e2e release:libraries", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
     // From 1.21 on, Go fetches the toolchain that a module asks for.
     ("clients e2e porcupine", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
     ("e2e", CondaForge("seaweedfs", "weed"), "type weed"),
-    ("e2e", CondaForge("kubernetes-helm", "helm"), "type helm"),
+    ("e2e release:chart", CondaForge("kubernetes-helm", "helm"), "type helm"),
     ("e2e", CondaForge("kubernetes-client", "kubectl"), "type kubectl"),
     ("e2e", CondaForge("kubernetes-server", "kube-apiserver kube-controller-manager"), "type kube-apiserver"),
     ("e2e", CondaForge("etcd", "etcd"), "type etcd"),
@@ -64,7 +69,7 @@ fn home() -> Result<PathBuf, Failure> {
 
 /// Starts this program again with the tools in its `PATH`, unless they are there. Changing the
 /// environment of a running process would need unsafe code.
-pub(super) fn enter_path() -> Result<(), Failure> {
+pub(crate) fn enter_path() -> Result<(), Failure> {
     let programs = home()?.join("bin");
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|directory| directory == programs) {
@@ -76,13 +81,25 @@ pub(super) fn enter_path() -> Result<(), Failure> {
     Err(failed(again.env("PATH", workspace::path_with(&programs)?).exec()))
 }
 
+/// The sources of the tools that these steps lack.
+fn lacking<'a>(tools: &'a [Tool], steps: &[&str]) -> impl Iterator<Item = &'a Source> {
+    tools
+        .iter()
+        .filter(|(users, _, probe)| users.split(' ').any(|user| steps.contains(&user)) && !succeeds(probe))
+        .map(|(_, source, _)| source)
+}
+
+/// Names what these steps lack.
+pub(crate) fn missing(steps: &[&str]) -> Vec<String> {
+    lacking(TOOLS, steps)
+        .map(|(Debian(name) | CondaForge(name, _) | Script(name))| (*name).to_owned())
+        .collect()
+}
+
 /// Installs as much as possible of what these steps lack. An error names the rest.
-pub(super) fn install(steps: &[&str]) -> Result<(), Failure> {
+pub(crate) fn install(steps: &[&str]) -> Result<(), Failure> {
     let (mut debian, mut failures) = (Vec::new(), Vec::new());
-    for (users, source, probe) in TOOLS {
-        if !users.split(' ').any(|user| steps.contains(&user)) || succeeds(probe) {
-            continue;
-        }
+    for source in lacking(TOOLS, steps) {
         match source {
             Debian(packages) => debian.extend(packages.split(' ')),
             Script(script) => {
@@ -140,10 +157,24 @@ fn from_conda_forge(home: &Path, package: &str, programs: &str) -> Result<(), Fa
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tool_is_missing_if_a_step_needs_it_and_its_probe_fails() {
+        let tools = [
+            ("a", Debian("installed"), "true"),
+            ("b a", Debian("absent"), "false"),
+            ("b", Debian("unused"), "false"),
+        ];
+        let found: Vec<_> = lacking(&tools, &["a"]).collect();
+        assert!(matches!(found[..], [Debian("absent")]));
+    }
+
     #[test]
     fn each_tool_is_for_steps_that_exist() {
-        for step in super::TOOLS.iter().flat_map(|(users, ..)| users.split(' ')) {
-            assert!(crate::test::STEPS.iter().any(|(name, _)| *name == step), "{step}");
+        for step in TOOLS.iter().flat_map(|(users, ..)| users.split(' ')) {
+            let is_step = crate::test::STEPS.iter().any(|(name, _)| *name == step);
+            assert!(is_step || step.starts_with("release:"), "{step}");
         }
     }
 }

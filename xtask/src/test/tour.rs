@@ -8,6 +8,7 @@ use std::fs;
 use std::process::Command;
 
 use self::Special::{Endless, Eventually, Fails, NotRun};
+use crate::workspace::read;
 use crate::{Failure, local, workspace};
 
 /// The pages that start a cluster of their own.
@@ -37,6 +38,7 @@ static SPECIAL: &[(&str, Special)] = &[
     ("cargo xtask sim", NotRun("the steps sim and seeds do this")),
     ("cargo xtask month", NotRun("takes long")),
     ("cargo xtask package", NotRun("takes long; see tests/stories/package.rs")),
+    ("cargo xtask release", NotRun("takes long, or changes the version")),
     ("cargo test", NotRun("the step unit does this")),
     ("CXXFLAGS=", NotRun("takes long, and REPOSITORY is an example")),
     ("podman ", NotRun("needs podman and a package")),
@@ -146,10 +148,6 @@ pub(crate) fn clean_up() {
     ] {
         let _ = fs::remove_file(workspace::root().join(file));
     }
-}
-
-fn read(page: &str) -> Result<String, Failure> {
-    fs::read_to_string(workspace::root().join(page)).map_err(|why| format!("cannot read {page}: {why}"))
 }
 
 /// The code blocks of a page, each with its language.
