@@ -1,18 +1,18 @@
 package dev.holdfast.spring;
 
+import dev.holdfast.spring.OwnChecks.Admits;
 import java.util.List;
-import java.util.function.BooleanSupplier;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
+import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
 
 /**
- * The provider that an application can get. Even in a manager that {@link CheckedProviders} cannot
- * find, it respects the tables that have refused the request.
+ * The provider that an application can get. {@link CheckedProviders} replaces it in the managers
+ * that it finds, so this code serves other managers, wrappers and direct calls.
  */
-record AccountsProvider(PasswordLogins logins, BooleanSupplier hasOwnUsers)
-    implements AuthenticationProvider {
+record AccountsProvider(PasswordLogins logins, OwnChecks checks) implements AuthenticationProvider {
   @Override
   public boolean supports(Class<?> request) {
     return UsernamePasswordAuthenticationToken.class.isAssignableFrom(request);
@@ -20,13 +20,26 @@ record AccountsProvider(PasswordLogins logins, BooleanSupplier hasOwnUsers)
 
   @Override
   public Authentication authenticate(Authentication request) {
-    boolean admitsOthers =
-        logins.admitsOtherAccounts() || OwnUsersFirst.refusersOf(request).findAny().isEmpty();
-    if (admitsOthers && !logins.admitsOtherAccounts() && hasOwnUsers.getAsBoolean()) {
+    return new OwnUsersFirst(logins, checks, List.of(), this::admits, List.of())
+        .authenticate(request);
+  }
+
+  private Admits admits(Authentication request) {
+    if (logins.admitsOtherAccounts()) {
+      return Admits.ALL_ACCOUNTS;
+    }
+    boolean isRefused = OwnUsersFirst.refusersOf(request).findAny().isPresent();
+    if (!isRefused && checks.hasServices()) {
       throw new InternalAuthenticationServiceException(
           "this login would bypass your UserDetailsService: wrap a DaoAuthenticationProvider bean"
               + " instead of the starter's provider, or set holdfast.security.other-accounts");
     }
-    return new OwnUsersFirst(logins, List.of(), kind -> admitsOthers).authenticate(request);
+    // A manager moves on after a refusal. Any other caller has chosen to ask about an account.
+    boolean isInManager =
+        OwnChecks.callers().stream()
+            .dropWhile(type -> type == OwnUsersFirst.class || type == AccountsProvider.class)
+            .limit(1)
+            .anyMatch(ProviderManager.class::equals);
+    return isRefused || isInManager ? checks.admits(request) : Admits.ALL_ACCOUNTS;
   }
 }

@@ -1,5 +1,6 @@
 package dev.holdfast.spring;
 
+import dev.holdfast.spring.OwnChecks.Admits;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
@@ -9,7 +10,6 @@ import java.util.Set;
 import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
-import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.web.servlet.AbstractFilterRegistrationBean;
@@ -17,7 +17,6 @@ import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationManagerResolver;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
-import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
@@ -47,13 +46,14 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<SessionOwners> owners;
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
-  private final Set<AuthenticationProvider> inUse = new CopyOnWriteArraySet<>();
-  private volatile boolean hasOwnManager;
+  private final OwnChecks checks;
 
   CheckedProviders(
+      OwnChecks checks,
       Supplier<PasswordLogins> logins,
       Supplier<SessionOwners> owners,
       Supplier<HoldfastSessionRepository> sessions) {
+    this.checks = checks;
     this.owners = owners;
     this.logins = logins;
     this.sessions = sessions;
@@ -63,21 +63,8 @@ final class CheckedProviders implements BeanPostProcessor {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
-  /** Whether any filter chain or manager has users or checks of the application, not in memory. */
-  boolean hasOwnPasswords(Class<?> request) {
-    return hasOwnManager || inUse.stream().anyMatch(one -> checksOwnPasswords(one, request));
-  }
-
-  /** A subclass may find further users elsewhere. */
-  static boolean isOnlyInMemory(Object users) {
-    return users != null && users.getClass() == InMemoryUserDetailsManager.class;
-  }
-
-  /** Spring's plain provider stays unchecked only if its users are in memory. */
-  private static boolean checksOwnPasswords(AuthenticationProvider one, Class<?> request) {
-    return !(one instanceof OwnUsersFirst || one instanceof ManagerBeanFirst)
-        && one.getClass() != DaoAuthenticationProvider.class
-        && (one.supports(UsernamePasswordAuthenticationToken.class) || one.supports(request));
+  OwnChecks checks() {
+    return checks;
   }
 
   @Override
@@ -98,28 +85,28 @@ final class CheckedProviders implements BeanPostProcessor {
   }
 
   /** Follows the fields of Spring's classes, because few of its wrappers have getters. */
-  private void replaceIn(Object part, Set<Object> seen) {
+  private void replaceIn(Object given, Set<Object> seen) {
+    Object part = OwnChecks.targetOf(given);
     if (part instanceof List<?> parts) {
       parts.stream()
           .filter(CheckedProviders::leadsToProviders)
           .forEach(one -> replaceIn(one, seen));
     }
-    if (!leadsToProviders(part) || !seen.add(part)) {
+    if (!leadsToProviders(part) || OwnChecks.isLazy(part) || !seen.add(part)) {
       return;
     }
-    if (part instanceof AuthenticationManager
-        && !part.getClass().getName().startsWith("org.springframework.")) {
-      hasOwnManager = true;
+    if (part instanceof AuthenticationManager && part.getClass() != ProviderManager.class) {
+      checks.add(part);
     }
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
-      providers.replaceAll(one -> CheckedTokens.ifNeeded(checked(one), logins, owners));
+      providers.replaceAll(this::forManager);
       providers.replaceAll(
           one ->
               one instanceof AccountsProvider accounts
                   ? behind(withInherited(providers, field(manager, "parent")), accounts)
                   : one);
-      inUse.addAll(providers);
+      providers.forEach(checks::add);
       if (!providers.equals(manager.getProviders())) {
         new DirectFieldAccessor(manager).setPropertyValue("providers", providers);
       }
@@ -148,9 +135,8 @@ final class CheckedProviders implements BeanPostProcessor {
             .filter(one -> !(one instanceof OwnUsersFirst || one instanceof CheckedDaoProvider))
             .toList();
     return isAsked
-        ? new OwnUsersFirst(accounts.logins(), tables, kind -> true, later)
-        : new OwnUsersFirst(
-            accounts.logins(), tables, kind -> tables.isEmpty() && !hasOwnPasswords(kind));
+        ? new OwnUsersFirst(accounts.logins(), checks, tables, any -> Admits.ALL_ACCOUNTS, later)
+        : new OwnUsersFirst(accounts.logins(), checks, tables);
   }
 
   private List<AuthenticationProvider> withInherited(
@@ -176,10 +162,14 @@ final class CheckedProviders implements BeanPostProcessor {
     return tables;
   }
 
+  AuthenticationProvider forManager(AuthenticationProvider provider) {
+    return CheckedTokens.ifNeeded(checked(provider), logins, owners);
+  }
+
   /** A subclass is the application's own check, which may ask for a second factor. */
   AuthenticationProvider checked(AuthenticationProvider provider) {
-    Object target = AopProxyUtils.getSingletonTarget(provider);
-    if (target != null && target.getClass() == DaoAuthenticationProvider.class) {
+    Object target = OwnChecks.targetOf(provider);
+    if (target != provider && target.getClass() == DaoAuthenticationProvider.class) {
       throw new IllegalStateException(
           "a DaoAuthenticationProvider behind an AOP proxy would skip second factors:"
               + " advise the AuthenticationManager instead");
@@ -187,9 +177,9 @@ final class CheckedProviders implements BeanPostProcessor {
     if (provider.getClass() != DaoAuthenticationProvider.class) {
       return provider;
     }
-    var users = (UserDetailsService) field(provider, "userDetailsService");
+    var users = (UserDetailsService) OwnChecks.usersOf(provider);
     // These users are no accounts, and must be able to log in while the cluster is away.
-    if (isOnlyInMemory(users)) {
+    if (OwnChecks.isOnlyInMemory(users)) {
       inMemory.add((InMemoryUserDetailsManager) users);
       return provider;
     }

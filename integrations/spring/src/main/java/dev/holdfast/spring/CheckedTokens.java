@@ -4,11 +4,15 @@ import java.util.function.Supplier;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.DisabledException;
 import org.springframework.security.authentication.RememberMeAuthenticationProvider;
+import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationProvider;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.UserDetails;
 
-/** Keeps a remembered cookie or a one-time token from admitting a restricted account. */
+/**
+ * Keeps a remembered cookie, a one-time token or a subclass of Spring's DAO provider from admitting
+ * a restricted account.
+ */
 record CheckedTokens(
     AuthenticationProvider original,
     Supplier<PasswordLogins> logins,
@@ -18,8 +22,12 @@ record CheckedTokens(
       AuthenticationProvider provider,
       Supplier<PasswordLogins> logins,
       Supplier<SessionOwners> owners) {
-    return provider instanceof RememberMeAuthenticationProvider
-            || provider instanceof OneTimeTokenAuthenticationProvider
+    Object target = OwnChecks.targetOf(provider);
+    return target instanceof RememberMeAuthenticationProvider
+            || target instanceof OneTimeTokenAuthenticationProvider
+            || target instanceof DaoAuthenticationProvider
+                && !(target instanceof CheckedDaoProvider)
+                && !OwnChecks.isOnlyInMemory(OwnChecks.usersOf(target))
         ? new CheckedTokens(provider, logins, owners)
         : provider;
   }

@@ -44,8 +44,8 @@ public class HoldfastSecurityAutoConfiguration {
   }
 
   @Bean(ProviderOnRequest.NAME)
-  AccountsProvider holdfastAuthenticationProvider(PasswordLogins logins) {
-    return new AccountsProvider(logins, () -> false);
+  AccountsProvider holdfastAuthenticationProvider(PasswordLogins logins, CheckedProviders all) {
+    return new AccountsProvider(logins, all.checks());
   }
 
   @Bean
@@ -66,10 +66,12 @@ public class HoldfastSecurityAutoConfiguration {
 
   @Bean
   static CheckedProviders holdfastCheckedProviders(
+      ApplicationContext beans,
       ObjectProvider<PasswordLogins> logins,
       ObjectProvider<SessionOwners> owners,
       ObjectProvider<HoldfastSessionRepository> sessions) {
     return new CheckedProviders(
+        new OwnChecks(beans),
         SingletonSupplier.of(logins::getObject),
         SingletonSupplier.of(owners::getObject),
         sessions::getIfAvailable);

@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.LoginRecord;
+import dev.holdfast.spring.OwnChecks.Admits;
 import java.lang.ref.WeakReference;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -10,7 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.function.Predicate;
+import java.util.function.Function;
 import java.util.stream.Stream;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
@@ -31,23 +32,22 @@ import org.springframework.security.core.userdetails.UserDetails;
  * a {@link HoldfastUser}.
  *
  * @param tables those of this manager and its parents. Those of a child call {@link #noteRefusal}
- * @param admitsOthers whether an account may log in that no table knows. That is so if the
- *     application has asked for it, or checks no passwords of its own
+ * @param rule that of {@link OwnChecks}, unless the application has asked for accounts here
  * @param later the application's providers that Spring would skip once this one has admitted
  */
 record OwnUsersFirst(
     PasswordLogins logins,
+    OwnChecks checks,
     List<CheckedDaoProvider> tables,
-    Predicate<Class<?>> admitsOthers,
+    Function<Authentication, Admits> rule,
     List<AuthenticationProvider> later)
     implements AuthenticationProvider {
   private record Refusals(WeakReference<Authentication> request, List<CheckedDaoProvider> tables) {}
 
   private static final ThreadLocal<Refusals> LATEST = new ThreadLocal<>();
 
-  OwnUsersFirst(
-      PasswordLogins logins, List<CheckedDaoProvider> tables, Predicate<Class<?>> admitsOthers) {
-    this(logins, tables, admitsOthers, List.of());
+  OwnUsersFirst(PasswordLogins logins, OwnChecks checks, List<CheckedDaoProvider> tables) {
+    this(logins, checks, tables, checks::admits, List.of());
   }
 
   /** Several filter chains share one parent manager, and must not get each other's users. */
@@ -69,13 +69,25 @@ record OwnUsersFirst(
         all.add(table);
       }
     }
+    Admits admits = rule.apply(request);
+    boolean admitsOthers = admits == Admits.ALL_ACCOUNTS;
+    if (all.isEmpty() && admits != Admits.KNOWN_ACCOUNTS) {
+      return admitsOthers ? askLater(request, logins.authenticate(request)) : null;
+    }
+    boolean isOnlyForAccounts = all.isEmpty();
+    if (isOnlyForAccounts) {
+      all.addAll(checks.onlyTable());
+    }
     if (all.isEmpty()) {
-      return admitsOthers.test(request.getClass())
-          ? askLater(request, logins.authenticate(request))
-          : null;
+      checks.warnOnce("your UserDetailsService");
+      return null;
     }
     long startNs = System.nanoTime();
-    LoginRecord account = logins.find(request.getName()).orElse(null);
+    LoginRecord account =
+        admits == Admits.TYPED_NAMES ? null : logins.find(request.getName()).orElse(null);
+    if (isOnlyForAccounts && account == null) {
+      throw logins.refusal(startNs);
+    }
     // Tables share a request, so that a wrong password counts once.
     Map<String, Authentication> requests = new HashMap<>(Map.of(request.getName(), request));
     boolean isRefused = false;
@@ -92,7 +104,7 @@ record OwnUsersFirst(
     if (isRefused) {
       throw logins.refusal(startNs);
     }
-    return askLater(request, asAccount(request, account, all, startNs));
+    return askLater(request, asAccount(request, account, all, admitsOthers, startNs));
   }
 
   /** Answers as if they had come first. After a refusal Spring asks them, so each is asked once. */
@@ -106,13 +118,17 @@ record OwnUsersFirst(
   }
 
   private Authentication asAccount(
-      Authentication request, LoginRecord account, List<CheckedDaoProvider> all, long startNs) {
+      Authentication request,
+      LoginRecord account,
+      List<CheckedDaoProvider> all,
+      boolean admitsOthers,
+      long startNs) {
     Map<CheckedDaoProvider, UserDetails> users = new LinkedHashMap<>();
     String id = account == null ? null : account.accountId();
     for (CheckedDaoProvider table : all) {
       Optional.ofNullable(id).flatMap(table::find).ifPresent(user -> users.put(table, user));
     }
-    if (users.isEmpty() && !admitsOthers.test(request.getClass())) {
+    if (users.isEmpty() && !admitsOthers) {
       throw logins.refusal(startNs);
     }
     Authentication login = logins.authenticate(request);
@@ -125,7 +141,7 @@ record OwnUsersFirst(
       if (!PasswordLogins.hasOtherPassword(user, account, request)) {
         found.getKey().checkStatus(user);
         login = withAuthoritiesOf(user, login);
-      } else if (!admitsOthers.test(request.getClass()) || !logins.isNameOfAnother(id)) {
+      } else if (!admitsOthers || !logins.isNameOfAnother(id)) {
         throw logins.refusal(startNs);
       }
     }

@@ -67,12 +67,8 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
   record Untyped(BeanFactory beans) implements FactoryBean<Object> {
     @Override
     public Object getObject() {
-      return new AccountsProvider(beans.getBean(PasswordLogins.class), this::hasOwnUsers);
-    }
-
-    private boolean hasOwnUsers() {
-      return !beans.getBeanProvider(UserDetailsService.class).stream()
-          .allMatch(CheckedProviders::isOnlyInMemory);
+      return new AccountsProvider(
+          beans.getBean(PasswordLogins.class), beans.getBean(CheckedProviders.class).checks());
     }
 
     @Override

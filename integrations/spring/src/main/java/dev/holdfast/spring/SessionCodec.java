@@ -17,8 +17,9 @@ import java.util.Set;
 import java.util.stream.Stream;
 import org.springframework.core.ConfigurableObjectInputStream;
 import org.springframework.core.NestedExceptionUtils;
+import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.AuthenticationException;
-import org.springframework.security.core.CredentialsContainer;
 import org.springframework.session.MapSession;
 import org.springframework.session.Session;
 import org.springframework.util.ClassUtils;
@@ -86,11 +87,15 @@ final class SessionCodec {
   /** The revision is that of the last check for undone merges, or 0. */
   record Decoded(MapSession values, long revision) {}
 
+  private record OfClass(
+      Class<?> serialClass, long arrayLength, long depth, long references, long streamBytes)
+      implements ObjectInputFilter.FilterInfo {}
+
   /**
-   * Spring keeps a failed login's exception in the session. It has the password that was typed, and
-   * its cause can be of any library's class. Only the text of that cause is kept.
+   * Spring keeps a failed login's exception in the session. Its request has the secrets that were
+   * typed, so only the name is kept. Its cause can be of any class, so only the text is kept.
    */
-  private static final class WithPlainFailures extends ObjectOutputStream {
+  private final class WithPlainFailures extends ObjectOutputStream {
     private final Set<Object> causes = Collections.newSetFromMap(new IdentityHashMap<>());
 
     WithPlainFailures(ByteArrayOutputStream bytes) throws IOException {
@@ -101,9 +106,15 @@ final class SessionCodec {
     @Override
     protected Object replaceObject(Object next) {
       if (next instanceof AuthenticationException failure) {
+        var type = new OfClass(failure.getClass(), -1, 0, 0, 0);
+        if (filter.checkInput(type) == ObjectInputFilter.Status.REJECTED) {
+          return new BadCredentialsException(failure.getMessage());
+        }
         causes.add(failure.getCause());
-        if (failure.getAuthenticationRequest() instanceof CredentialsContainer request) {
-          request.eraseCredentials();
+        if (failure.getAuthenticationRequest() != null) {
+          String name = failure.getAuthenticationRequest().getName();
+          failure.setAuthenticationRequest(
+              UsernamePasswordAuthenticationToken.unauthenticated(name, null));
         }
       } else if (next instanceof Throwable cause && causes.contains(cause)) {
         var plain = new RuntimeException(cause.getMessage());

@@ -51,14 +51,10 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
     CheckedProviders all = beans.getBean(CheckedProviders.class);
-    var accounts = new OwnUsersFirst(logins, List.of(), kind -> !all.hasOwnPasswords(kind));
+    var accounts = new OwnUsersFirst(logins, all.checks(), List.of());
     if (own.size() == 1) {
-      var only = beans.getBean(own.get(0), AuthenticationProvider.class);
-      if (users.isEmpty() && only.getClass() == DaoAuthenticationProvider.class) {
-        // It is still unchecked, so its users are in memory.
-        return List.of(only, accounts);
-      }
-      // Without such users, a manager bean may combine both providers.
+      var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
+      // Without a service, a manager bean may combine this provider with the starter's.
       boolean isAlone = users.size() == 1 || namesOf(AuthenticationManager.class).isEmpty();
       return List.of(isAlone ? only : new ManagerBeanFirst(manager, only));
     }
@@ -68,7 +64,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     if (users.size() == 1) {
       return ofUsers(logins, accounts);
     }
-    if (users.stream().map(beans::getBean).allMatch(CheckedProviders::isOnlyInMemory)) {
+    if (!all.checks().hasServices()) {
       return List.of(new ManagerBeanFirst(manager, accounts));
     }
     // Spring chooses none of several services, and no account may get past them.
@@ -94,8 +90,10 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     beans
         .getBeanProvider(CompromisedPasswordChecker.class)
         .ifUnique(dao::setCompromisedPasswordChecker);
-    return beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table
-        ? List.of(new OwnUsersFirst(logins, List.of(table), kind -> false))
-        : List.of(dao, accounts);
+    if (beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table) {
+      accounts.checks().setGlobalTable(table);
+      return List.of(new OwnUsersFirst(logins, accounts.checks(), List.of(table)));
+    }
+    return List.of(dao, accounts);
   }
 }

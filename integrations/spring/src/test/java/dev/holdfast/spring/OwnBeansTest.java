@@ -27,6 +27,7 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -77,6 +78,9 @@ class OwnBeansTest extends WithNode {
     MANAGER_BEAN,
     MANAGER_IN_THE_CHAIN,
     WRAPPED_MANAGER,
+    ADVISED_MANAGER,
+    ADVISED_MANAGER_CLASS,
+    SUBCLASS_OF_USERS_IN_MEMORY,
     RESOLVED_MANAGER,
     OWN_FILTER
   }
@@ -154,6 +158,25 @@ class OwnBeansTest extends WithNode {
                 ObservationRegistry.NOOP, new ProviderManager(dao));
         start(chain -> chain.authenticationManager(wrapped));
       }
+      case ADVISED_MANAGER, ADVISED_MANAGER_CLASS -> {
+        var proxies = new ProxyFactory(new ProviderManager(dao));
+        proxies.setProxyTargetClass(setup == Setup.ADVISED_MANAGER_CLASS);
+        start(chain -> chain.authenticationManager((AuthenticationManager) proxies.getProxy()));
+      }
+      case SUBCLASS_OF_USERS_IN_MEMORY ->
+          start(
+              chain -> {},
+              new InMemoryUserDetailsManager() {
+                @Override
+                public UserDetails loadUserByUsername(String name) {
+                  return details(name);
+                }
+
+                @Override
+                public UserDetails updatePassword(UserDetails user, String hash) {
+                  return user;
+                }
+              });
       case RESOLVED_MANAGER -> {
         var resolver =
             RequestMatcherDelegatingAuthenticationManagerResolver.builder()
@@ -250,6 +273,8 @@ class OwnBeansTest extends WithNode {
     assertEquals(WRONG, post("app@example.com", PASSWORD));
     assertEquals(IN, post("app@example.com", PASSWORD + "/code"));
     assertEquals(place.endsWith("starter") ? IN : WRONG, post("ada@example.com", PASSWORD));
+    holdfast.accounts().restrict("app", "fraud");
+    assertEquals("DisabledException", post("app@example.com", PASSWORD + "/code"));
   }
 
   @Test
@@ -462,16 +487,107 @@ class OwnBeansTest extends WithNode {
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
 
+  @Test
+  void noOtherNameIsAWayAroundAnOwnProvider() throws Exception {
+    person("bob", BCRYPT);
+    holdfast.accounts().update("ada", draft -> draft.username("countess"));
+    var ada = user("ada@example.com", BCRYPT);
+    var own =
+        new DaoAuthenticationProvider(table(User.withUserDetails(ada).disabled(true).build())) {};
+    start(
+        chain -> chain.authenticationProvider(own),
+        table(ada, user("bob", ""), user("staff", "{noop}own")));
+    assertEquals("DisabledException", post("ada@example.com", PASSWORD));
+    assertEquals(WRONG, post("countess", PASSWORD));
+    assertEquals(WRONG, post("bob@example.com", PASSWORD));
+    assertEquals(IN, post("staff", "own"));
+  }
+
+  @Test
+  void aManagerOfOnlyTheStartersProviderRespectsTheService() throws Exception {
+    person("bob", BCRYPT);
+    person("eve", BCRYPT);
+    var bob = User.withUsername("bob@example.com").password(BCRYPT).disabled(true).build();
+    start(
+        chain -> chain.authenticationManager(new ProviderManager(starterOf(chain))),
+        table(user("ada", ""), bob, user("staff", "{noop}own")));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals("DisabledException", post("bob@example.com", PASSWORD));
+    assertEquals(WRONG, post("eve@example.com", PASSWORD));
+    assertEquals(WRONG, post("staff", "own"));
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aProviderBeanOfOperatorsGetsAccountsOnlyOnRequest(boolean isAsked) throws Exception {
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    Wiring wiring = isAsked ? OwnBeansTest::addStarter : chain -> {};
+    start(wiring, new DaoAuthenticationProvider(operators));
+    assertEquals(IN, post("root", "own"));
+    assertEquals(isAsked ? IN : WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aSubclassAmongUsersInMemoryLetsNoAccountPass() throws Exception {
+    start(chain -> {}, new InMemoryUserDetailsManager(), new InMemoryUserDetailsManager() {});
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void theRefusalOfAnOwnTokenStandsAndIsStored() throws Exception {
+    var token = new UsernamePasswordAuthenticationToken("ada@example.com", PASSWORD) {};
+    var own =
+        new DaoAuthenticationProvider(table()) {
+          @Override
+          public boolean supports(Class<?> request) {
+            return request == token.getClass();
+          }
+        };
+    start(
+        chain -> {
+          Filter login =
+              (request, response, rest) -> {
+                var manager = chain.getSharedObject(AuthenticationManager.class);
+                var why =
+                    assertThrows(BadCredentialsException.class, () -> manager.authenticate(token));
+                ((HttpServletRequest) request).getSession().setAttribute("failure", why);
+                response.getWriter().print(WRONG);
+              };
+          chain.authenticationProvider(own).addFilterAfter(login, AuthorizationFilter.class);
+        });
+    assertEquals(WRONG, send(to("/with-code")));
+  }
+
+  @Test
+  void aReplacedAddressKeepsTheChecksOfItsAccount() throws Exception {
+    start(chain -> {}, table(user("ada@example.com", BCRYPT), user("app@example.com", BCRYPT)));
+    for (String id : List.of("ada", "app")) {
+      holdfast.accounts().update(id, draft -> draft.email(id + "@example.org"));
+      assertEquals(Optional.empty(), holdfast.logins().find(id + "@example.com"));
+    }
+    assertEquals(WRONG, post("app@example.com", PASSWORD));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    holdfast.accounts().restrict("ada", "fraud");
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  private static UserDetailsService table(UserDetails... users) {
+    return new InMemoryUserDetailsManager(users)::loadUserByUsername;
+  }
+
   private static ProviderManager ofAll(ApplicationContext beans) {
     return new ProviderManager(
         beans.getBeansOfType(AuthenticationProvider.class).values().stream().toList());
   }
 
   private static void addStarter(HttpSecurity chain) {
-    chain.authenticationProvider(
-        chain
-            .getSharedObject(ApplicationContext.class)
-            .getBean("holdfastAuthenticationProvider", AuthenticationProvider.class));
+    chain.authenticationProvider(starterOf(chain));
+  }
+
+  private static AuthenticationProvider starterOf(HttpSecurity chain) {
+    return chain
+        .getSharedObject(ApplicationContext.class)
+        .getBean("holdfastAuthenticationProvider", AuthenticationProvider.class);
   }
 
   private void revokePassword(String id) {

@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.util.List;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.annotation.Qualifier;
@@ -14,10 +16,13 @@ import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
+import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.DisabledException;
 import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.ProviderNotFoundException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.Authentication;
@@ -190,6 +195,69 @@ class ProviderOnRequestTest extends WithNode {
               assertThrows(DisabledException.class, () -> nameAfter(manager, "ada"));
               assertEquals("bob", nameAfter(manager, "bob"));
             });
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aHandMadeManagerRespectsProviderBeansInAnyOrder(boolean isSubclass) {
+    UserDetailsService nobody = new InMemoryUserDetailsManager()::loadUserByUsername;
+    var bean =
+        isSubclass
+            ? new DaoAuthenticationProvider(nobody) {}
+            : new DaoAuthenticationProvider(nobody);
+    application()
+        .withBean(AuthenticationProvider.class, () -> bean)
+        .run(
+            context -> {
+              var own = all(context).get(0);
+              var starter = named(context);
+              var advised = (AuthenticationProvider) new ProxyFactory(starter).getProxy();
+              for (var order :
+                  List.of(List.of(own, starter), List.of(starter, own), List.of(own, advised))) {
+                var manager = new ProviderManager(order);
+                assertThrows(BadCredentialsException.class, () -> nameAfter(manager, "ada"));
+              }
+              assertEquals("ada", starter.authenticate(request("ada", PASSWORD)).getName());
+            });
+  }
+
+  static class WrappingManager {
+    @Bean
+    AuthenticationManager manager(@Lazy @Qualifier(NAME) AuthenticationProvider provider) {
+      return request -> new ProviderManager(provider).authenticate(request);
+    }
+  }
+
+  @Test
+  void anOwnManagerMayAskForAccountsButNoOtherGetsPastIt() {
+    application()
+        .withUserConfiguration(WrappingManager.class)
+        .run(
+            context -> {
+              var own = context.getBean(AuthenticationManager.class);
+              assertEquals("ada", own.authenticate(request("ada", PASSWORD)).getName());
+              var other = new ProviderManager(named(context));
+              assertThrows(ProviderNotFoundException.class, () -> nameAfter(other, "ada"));
+            });
+  }
+
+  @Test
+  void aWrapperIsNoWayAroundASubclassOfUsersInMemory() {
+    application()
+        .withBean(Veto.class)
+        .withBean(UserDetailsService.class, () -> new InMemoryUserDetailsManager() {})
+        .run(
+            context ->
+                assertThatThrownBy(() -> nameAfter(new ProviderManager(all(context)), "ada"))
+                    .hasMessageContaining("bypass your UserDetailsService"));
+  }
+
+  @Test
+  void twoWrappersOfEachOtherDoNotGetTheStartersProviderInstead() {
+    application()
+        .withBean("first", Veto.class)
+        .withBean("second", Veto.class)
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("in creation"));
   }
 
   private static String nameAfter(ProviderManager manager, String id) {

@@ -37,6 +37,9 @@ import org.springframework.context.annotation.AnnotationConfigApplicationContext
 import org.springframework.context.support.SimpleThreadScope;
 import org.springframework.http.HttpStatus;
 import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.authentication.LockedException;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.AuthenticationException;
 import org.springframework.session.MapSession;
 import org.springframework.session.Session;
 import org.springframework.ui.ModelMap;
@@ -170,6 +173,19 @@ class SessionCodecTest {
     var failure = new BadCredentialsException("wrong");
     failure.setAuthenticationRequest(WithNode.request("ada", "almost right"));
     assertFalse(new String(codec().encode(with(failure), 0), UTF_8).contains("almost right"));
+  }
+
+  @Test
+  void aFailedLoginIsStoredWithoutTheApplicationsClasses() throws IOException {
+    var token = new UsernamePasswordAuthenticationToken("ada", "secret") {};
+    token.setDetails(new Cart("code"));
+    for (var failure : List.of(new LockedException("no"), new AuthenticationException("no") {})) {
+      failure.setAuthenticationRequest(token);
+      Session read = codec().decode("id", codec().encode(with(failure), 0)).values();
+      AuthenticationException stored = read.getAttribute("a");
+      assertEquals("no", stored.getMessage());
+      assertEquals(failure instanceof LockedException, stored instanceof LockedException);
+    }
   }
 
   private SessionCodec codec(String... allowed) {

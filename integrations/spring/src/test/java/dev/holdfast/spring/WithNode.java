@@ -14,6 +14,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.beans.factory.support.DefaultListableBeanFactory;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
@@ -71,7 +72,8 @@ abstract class WithNode {
 
   AccountsProvider provider(AccountAuthorities authorities, Duration failureTime) {
     var settings = new HoldfastProperties.Security(true, failureTime);
-    return new AccountsProvider(new PasswordLogins(holdfast, authorities, settings), () -> false);
+    var none = new OwnChecks(new DefaultListableBeanFactory());
+    return new AccountsProvider(new PasswordLogins(holdfast, authorities, settings), none);
   }
 
   static Authentication request(String id, String password) {
