@@ -1,12 +1,16 @@
 package dev.holdfast.spring;
 
+import java.util.Collection;
 import java.util.Optional;
 import java.util.function.Supplier;
+import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.AuthenticationException;
+import org.springframework.security.core.GrantedAuthority;
+import org.springframework.security.core.authority.mapping.GrantedAuthoritiesMapper;
 import org.springframework.security.core.userdetails.UserDetails;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.core.userdetails.UsernameNotFoundException;
@@ -44,6 +48,20 @@ final class CheckedDaoProvider extends DaoAuthenticationProvider {
     } catch (RuntimeException failed) {
       throw new InternalAuthenticationServiceException(failed.getMessage(), failed);
     }
+  }
+
+  /** A hash that the application's encoder cannot read matches nothing. */
+  boolean matches(UserDetails user, Authentication request) {
+    try {
+      return getPasswordEncoder().matches(request.getCredentials().toString(), user.getPassword());
+    } catch (IllegalArgumentException unreadable) {
+      return false;
+    }
+  }
+
+  Collection<? extends GrantedAuthority> authoritiesOf(UserDetails user) {
+    Object mapper = new DirectFieldAccessor(this).getPropertyValue("authoritiesMapper");
+    return ((GrantedAuthoritiesMapper) mapper).mapAuthorities(user.getAuthorities());
   }
 
   /** Refuses a user that is disabled, locked or expired. */

@@ -46,6 +46,7 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<SessionOwners> owners;
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
+  private final OperatorChains chains = new OperatorChains();
   private final OwnChecks checks;
 
   CheckedProviders(
@@ -63,6 +64,10 @@ final class CheckedProviders implements BeanPostProcessor {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
+  OperatorChains chains() {
+    return chains;
+  }
+
   OwnChecks checks() {
     return checks;
   }
@@ -70,7 +75,11 @@ final class CheckedProviders implements BeanPostProcessor {
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
     if (leadsToProviders(bean)) {
-      replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
+      Set<Object> parts = Collections.newSetFromMap(new IdentityHashMap<>());
+      replaceIn(bean, parts);
+      if (bean instanceof SecurityFilterChain) {
+        chains.add(parts);
+      }
     }
     return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
   }

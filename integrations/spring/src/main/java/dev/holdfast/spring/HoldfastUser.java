@@ -27,6 +27,12 @@ public final class HoldfastUser extends User {
     passwordVersion = versionOf(password);
   }
 
+  HoldfastUser(HoldfastUser original, Collection<? extends GrantedAuthority> authorities) {
+    super(original.getUsername(), "", authorities);
+    displayName = original.displayName;
+    passwordVersion = original.passwordVersion;
+  }
+
   /** The account's display name at the time of the login. */
   public String getDisplayName() {
     return displayName;

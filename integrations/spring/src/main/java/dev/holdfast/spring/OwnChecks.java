@@ -68,10 +68,13 @@ final class OwnChecks {
   }
 
   Admits admits(Authentication request) {
-    // A check that is calling the starter can still refuse afterwards.
+    List<Object> own = all().filter(one -> !isUnderstood(one, request)).distinct().toList();
+    boolean hasUsers = hasServices() || hasTables();
+    // A check that is calling the starter can still refuse afterwards. But it may rely on the
+    // names of a table.
     List<String> unknown =
-        all()
-            .filter(one -> !isUnderstood(one, request) && !callers().contains(one.getClass()))
+        own.stream()
+            .filter(one -> hasUsers || !isCalling(one.getClass(), own))
             .map(one -> one.getClass().getName())
             .distinct()
             .toList();
@@ -79,7 +82,12 @@ final class OwnChecks {
       warnOnce(unknown.toString());
       return Admits.TYPED_NAMES;
     }
-    return hasServices() || hasTables() ? Admits.KNOWN_ACCOUNTS : Admits.ALL_ACCOUNTS;
+    return hasUsers ? Admits.KNOWN_ACCOUNTS : Admits.ALL_ACCOUNTS;
+  }
+
+  /** A frame names only a class, so it proves nothing if two checks share that. */
+  private static boolean isCalling(Class<?> type, List<Object> checks) {
+    return checks.stream().filter(type::isInstance).count() == 1 && callers().contains(type);
   }
 
   private static boolean isUnderstood(Object check, Authentication request) {

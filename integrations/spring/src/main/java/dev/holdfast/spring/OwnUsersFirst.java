@@ -136,24 +136,28 @@ record OwnUsersFirst(
     if (!login.getName().equals(id)) {
       throw logins.refusal(startNs);
     }
+    Authentication first = null;
     for (var found : users.entrySet()) {
+      CheckedDaoProvider table = found.getKey();
       UserDetails user = found.getValue();
-      if (!PasswordLogins.hasOtherPassword(user, account, request)) {
-        found.getKey().checkStatus(user);
-        login = withAuthoritiesOf(user, login);
+      if (!PasswordLogins.hasOwnHash(user, account) || table.matches(user, request)) {
+        table.checkStatus(user);
+        first = first == null ? withAuthoritiesOf(table, user, login) : first;
       } else if (!admitsOthers || !logins.isNameOfAnother(id)) {
         throw logins.refusal(startNs);
       }
     }
-    return login;
+    return first == null ? login : first;
   }
 
   /** What Spring has added stays, such as the authority that names the factor. */
-  private static Authentication withAuthoritiesOf(UserDetails user, Authentication login) {
+  private static Authentication withAuthoritiesOf(
+      CheckedDaoProvider table, UserDetails user, Authentication login) {
     Set<GrantedAuthority> granted = new LinkedHashSet<>(login.getAuthorities());
     granted.removeAll(((UserDetails) login.getPrincipal()).getAuthorities());
-    granted.addAll(user.getAuthorities());
-    var as = UsernamePasswordAuthenticationToken.authenticated(login.getPrincipal(), null, granted);
+    granted.addAll(table.authoritiesOf(user));
+    var principal = new HoldfastUser((HoldfastUser) login.getPrincipal(), user.getAuthorities());
+    var as = UsernamePasswordAuthenticationToken.authenticated(principal, null, granted);
     as.setDetails(login.getDetails());
     return as;
   }

@@ -121,14 +121,10 @@ final class PasswordLogins implements MessageSourceAware {
         .isPresent();
   }
 
-  /** Whether the user's hash refuses the account's right password. A placeholder does not. */
-  static boolean hasOtherPassword(UserDetails user, LoginRecord login, Authentication request) {
+  /** Whether the user has a hash, and it is not the account's. */
+  static boolean hasOwnHash(UserDetails user, LoginRecord login) {
     String hash = Objects.toString(user.getPassword(), "");
-    try {
-      return !hasHash(login, withoutEncoder(hash)) && !Passwords.matches(passwordOf(request), hash);
-    } catch (IllegalArgumentException placeholder) {
-      return false;
-    }
+    return !hash.isEmpty() && !hasHash(login, withoutEncoder(hash));
   }
 
   /** Replaces a right password, even one that has leaked. Returns the new one as it is stored. */

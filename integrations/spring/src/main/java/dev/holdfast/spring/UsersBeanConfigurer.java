@@ -1,7 +1,9 @@
 package dev.holdfast.spring;
 
+import dev.holdfast.spring.OwnChecks.Admits;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.Function;
 import java.util.function.Supplier;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.Ordered;
@@ -12,6 +14,7 @@ import org.springframework.security.authentication.dao.DaoAuthenticationProvider
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.config.annotation.authentication.builders.AuthenticationManagerBuilder;
 import org.springframework.security.config.annotation.authentication.configuration.GlobalAuthenticationConfigurerAdapter;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.UserDetailsPasswordService;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.crypto.password.PasswordEncoder;
@@ -51,7 +54,12 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
     CheckedProviders all = beans.getBean(CheckedProviders.class);
-    var accounts = new OwnUsersFirst(logins, all.checks(), List.of());
+    Function<Authentication, Admits> rule =
+        request ->
+            all.chains().hasOwnChainForAccounts()
+                ? Admits.TYPED_NAMES
+                : all.checks().admits(request);
+    var accounts = new OwnUsersFirst(logins, all.checks(), List.of(), rule, List.of());
     if (own.size() == 1) {
       var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
       // Without a service, a manager bean may combine this provider with the starter's.
@@ -61,11 +69,18 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     if (!own.isEmpty()) {
       return List.of();
     }
+    if (!all.checks().hasServices()) {
+      List<AuthenticationProvider> defaults =
+          users.size() == 1
+              ? ofUsers(logins, accounts)
+              : List.of(new ManagerBeanFirst(manager, accounts));
+      if (!users.isEmpty()) {
+        all.chains().setGlobal(global::getObject, defaults);
+      }
+      return defaults;
+    }
     if (users.size() == 1) {
       return ofUsers(logins, accounts);
-    }
-    if (!all.checks().hasServices()) {
-      return List.of(new ManagerBeanFirst(manager, accounts));
     }
     // Spring chooses none of several services, and no account may get past them.
     var noUsers = new DaoAuthenticationProvider(new InMemoryUserDetailsManager());

@@ -25,6 +25,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.framework.ProxyFactory;
@@ -36,6 +37,7 @@ import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.support.GenericApplicationContext;
+import org.springframework.core.annotation.Order;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.BadCredentialsException;
@@ -47,8 +49,10 @@ import org.springframework.security.authentication.dao.DaoAuthenticationProvider
 import org.springframework.security.authentication.event.InteractiveAuthenticationSuccessEvent;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.authentication.password.CompromisedPasswordDecision;
+import org.springframework.security.config.annotation.authentication.configuration.AuthenticationConfiguration;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.core.Authentication;
+import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetails;
 import org.springframework.security.core.userdetails.UserDetailsService;
@@ -115,9 +119,26 @@ class OwnBeansTest extends WithNode {
     }
   }
 
+  /** A second chain, with its login at {@code /ops}. */
+  static class Office {
+    private final Wiring wiring;
+
+    Office(Wiring wiring) {
+      this.wiring = wiring;
+    }
+
+    @Bean
+    @Order(0)
+    SecurityFilterChain office(HttpSecurity http) throws Exception {
+      http.securityMatcher("/ops").formLogin(form -> form.loginProcessingUrl("/ops"));
+      return new Shop().chain(http, wiring);
+    }
+  }
+
   private final HttpClient http = HttpClient.newHttpClient();
   private ConfigurableApplicationContext application;
   private String rememberMe;
+  private String loginPath = "/login";
   private boolean ownPasswords;
   private boolean otherAccounts;
   private volatile Authentication latest;
@@ -299,6 +320,61 @@ class OwnBeansTest extends WithNode {
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
 
+  @ParameterizedTest
+  @CsvSource({
+    "operators, nothing, root, ada",
+    "operators+accounts, nothing, root+ada, ada",
+    "operators, operators, root+ada, root+ada",
+    "nothing, accounts, root, root+ada"
+  })
+  void chainsKeepOperatorsAndAccountsApart(
+      String office, String shop, String inOffice, String inShop) throws Exception {
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    start(giving(shop, operators), operators, new Office(giving(office, operators)));
+    for (var chain : Map.of("/ops", inOffice, "/login", inShop).entrySet()) {
+      loginPath = chain.getKey();
+      String admitted = chain.getValue();
+      assertEquals(admitted.contains("root") ? IN : WRONG, post("root", "own"));
+      assertEquals(admitted.contains("ada") ? IN : WRONG, post("ada@example.com", PASSWORD));
+    }
+  }
+
+  private static Wiring giving(String kinds, UserDetailsService operators) {
+    return chain -> {
+      if (kinds.contains("operators")) {
+        chain.userDetailsService(operators);
+      }
+      if (kinds.contains("accounts")) {
+        addStarter(chain);
+      }
+    };
+  }
+
+  @Test
+  void theFirstTableOfIdsGivesItsMappedAuthorities() throws Exception {
+    var ada = User.withUsername("ada").password("");
+    var first = new DaoAuthenticationProvider(table(ada.roles("ADMIN").build()));
+    first.setAuthoritiesMapper(all -> AuthorityUtils.createAuthorityList("ROLE_PENDING"));
+    start(chain -> chain.authenticationProvider(first), table(ada.roles("OTHER").build()));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals("[ROLE_PENDING]", latest.getAuthorities().toString());
+    assertEquals("[ROLE_ADMIN]", ((User) latest.getPrincipal()).getAuthorities().toString());
+  }
+
+  @Test
+  void aTableBehindAWrapperGetsOnlyTheTypedName() throws Exception {
+    holdfast.accounts().update("ada", draft -> draft.username("countess"));
+    start(
+        chain -> {
+          var beans = chain.getSharedObject(ApplicationContext.class);
+          var global = beans.getBean(AuthenticationConfiguration.class).getAuthenticationManager();
+          chain.authenticationManager(global::authenticate);
+        },
+        table(user("ada@example.com", BCRYPT)));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals(WRONG, post("countess", PASSWORD));
+  }
+
   @Test
   void aManagerThatIsNoBeanCountsAsAnOwnCheck() throws Exception {
     AuthenticationManager own =
@@ -474,6 +550,10 @@ class OwnBeansTest extends WithNode {
     assertEquals(IN, post("ada@example.com", PASSWORD));
     assertEquals(HoldfastUser.class, latest.getPrincipal().getClass());
     assertEquals("[ROLE_PENDING]", latest.getAuthorities().toString());
+    for (String hash : List.of("{noop}other", "!", "{noop}" + PASSWORD)) {
+      ada.password(hash);
+      assertEquals(hash.endsWith(PASSWORD) ? IN : WRONG, post("ada@example.com", PASSWORD));
+    }
     ada.disabled(true);
     assertEquals("DisabledException", post("ada@example.com", PASSWORD));
     String other = "{bcrypt}" + new BCryptPasswordEncoder(4).encode("other");
@@ -656,7 +736,7 @@ class OwnBeansTest extends WithNode {
   private String post(String name, String password) throws Exception {
     String form = "username=" + name + "&password=" + password;
     return send(
-        to("/login")
+        to(loginPath)
             .header("Content-Type", "application/x-www-form-urlencoded")
             .POST(HttpRequest.BodyPublishers.ofString(form)));
   }

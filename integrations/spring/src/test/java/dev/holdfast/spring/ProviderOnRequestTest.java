@@ -241,6 +241,33 @@ class ProviderOnRequestTest extends WithNode {
             });
   }
 
+  record Blocking(String id, ApplicationContext beans) implements AuthenticationManager {
+    @Override
+    public Authentication authenticate(Authentication request) {
+      Authentication login = new ProviderManager(named(beans)).authenticate(request);
+      if (login.getName().equals(id)) {
+        throw new DisabledException("blocked");
+      }
+      return login;
+    }
+  }
+
+  @Test
+  void aWrapperBlocksByAccountAndItsTwinIsNoWayAround() {
+    holdfast.accounts().update("ada", draft -> draft.username("countess"));
+    var alias = UsernamePasswordAuthenticationToken.unauthenticated("countess", PASSWORD);
+    application()
+        .run(
+            context -> {
+              var strict = new Blocking("ada", context);
+              context.getAutowireCapableBeanFactory().initializeBean(strict, "strict");
+              assertThrows(DisabledException.class, () -> strict.authenticate(alias));
+              var twin = new Blocking("bob", context);
+              context.getAutowireCapableBeanFactory().initializeBean(twin, "twin");
+              assertThrows(ProviderNotFoundException.class, () -> twin.authenticate(alias));
+            });
+  }
+
   @Test
   void aWrapperIsNoWayAroundASubclassOfUsersInMemory() {
     application()
