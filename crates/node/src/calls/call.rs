@@ -60,14 +60,20 @@ impl Call {
             .tls
             .as_ref()
             .map_or(Shown::NotAsked, |tls| tls.shown(connection));
-        let token = token(node, &shown, metadata, connection);
+        let has_certificate = matches!(shown, Shown::Name(_) | Shown::Nameless);
+        let (named, token) = match token(node, &shown, metadata, connection) {
+            Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
+            Ok(None) => (caller(shown, metadata), Ok(None)),
+            // With names of its own choice, a stranger could fill the audit log.
+            Err(problem) => (caller(shown, &MetadataMap::new()), Err(problem)),
+        };
+        let (caller, token) = match named {
+            // The audit record has the serial number of a certificate without a usable name.
+            Err(problem) if has_certificate => (Caller::new(ANONYMOUS), Err(problem)),
+            named => (named?, token),
+        };
         let call = Call {
-            caller: match &token {
-                Ok(Some(token)) => token.caller.clone(),
-                Ok(None) => caller(shown, metadata)?,
-                // With names of its own choice, a stranger could fill the audit log.
-                Err(_) => caller(shown, &MetadataMap::new())?,
-            },
+            caller,
             realm: None,
             certificate: transport::caller_certificate(connection),
             token: None,

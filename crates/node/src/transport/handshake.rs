@@ -16,6 +16,7 @@ use futures::Stream;
 use holdfast_types::Millis;
 use holdfast_wire::convert::time;
 use holdfast_wire::status::TLS_NEEDED;
+use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
@@ -51,7 +52,10 @@ impl Security {
     /// Makes the handshake, with the certificates that are in use now.
     async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
         let from = address_of(&connection);
-        let acceptor = TlsAcceptor::from(self.tls.for_server(self.audience));
+        let (acceptor, checked_by) = {
+            let port = self.tls.for_server(self.audience);
+            (TlsAcceptor::from(port.config.clone()), Arc::downgrade(&port))
+        };
         let mut stream: TlsStream<Connection> = match acceptor.accept(connection).into_fallible().await {
             Ok(stream) => stream,
             Err((error, connection)) => {
@@ -69,7 +73,9 @@ impl Security {
         Ok(ReadyConnection::Encrypted(Box::new(Encrypted {
             stream,
             presented: presented.map(Arc::new),
-            revocations: (self.audience == Audience::Peers).then_some(self.tls),
+            security: self,
+            checked_by,
+            began: UnixTime::now(),
         })))
     }
 }

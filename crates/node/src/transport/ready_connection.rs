@@ -3,12 +3,12 @@
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
 use axum::extract::connect_info;
 use axum::serve::IncomingStream;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tonic::Extensions;
@@ -17,8 +17,8 @@ use tonic::transport::server::Connected;
 use super::Presented;
 use super::accept::{Calls, Connection};
 use super::buffers::Buffers;
-use super::handshake::Handshakes;
-use super::tls::Tls;
+use super::handshake::{Handshakes, Security};
+use super::tls::{Audience, Port};
 use super::tokens::WrongSignatures;
 
 /// The most that one read returns. HTTP/1.1 doubles its buffer whenever a read fills it, up to 400
@@ -36,24 +36,48 @@ pub(super) struct Encrypted {
     pub(super) stream: TlsStream<Connection>,
     /// The client's certificate.
     pub(super) presented: Option<Arc<Presented>>,
-    /// Set on the peer port. Nothing passes the connection any more once the other node's
-    /// certificate is revoked, not even within a stream. Other ports check each call instead.
-    pub(super) revocations: Option<Tls>,
+    pub(super) security: Security,
+    /// What has last accepted the client's certificate.
+    pub(super) checked_by: Weak<Port>,
+    pub(super) began: UnixTime,
 }
 
 impl Encrypted {
-    fn check(&self) -> io::Result<()> {
-        match (&self.revocations, &self.presented) {
-            (Some(tls), Some(presented)) if tls.is_revoked(&presented.serial) => {
-                let why = format!(
-                    "the certificate with the serial number {} is revoked",
-                    presented.serial
-                );
-                tls.log_refusal(address_of(self.stream.get_ref().0), &why);
-                Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
-            }
-            _ => Ok(()),
+    /// Lets nothing pass once the client's certificate no longer counts, not even within a stream.
+    fn check(&mut self) -> io::Result<()> {
+        let is_trusted = self.is_trusted();
+        let (Some(presented), Security { tls, audience }) = (&self.presented, &self.security) else {
+            return Ok(());
+        };
+        let what = if !is_trusted {
+            "is from an authority that was removed"
+        } else if *audience == Audience::Peers && tls.is_revoked(&presented.serial) {
+            // Other ports check this for each call, so that its error can say so.
+            "is revoked"
+        } else {
+            return Ok(());
+        };
+        let why = format!(
+            "the certificate with the serial number {} {what}",
+            presented.serial
+        );
+        tls.log_refusal(address_of(self.stream.get_ref().0), &why);
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+    }
+
+    /// Repeats the check of the handshake if the node has read other files since.
+    fn is_trusted(&mut self) -> bool {
+        if self.checked_by.strong_count() > 0 {
+            return true;
         }
+        let port = self.security.tls.for_server(self.security.audience);
+        if let Some([first, rest @ ..]) = self.stream.get_ref().1.peer_certificates()
+            && port.verifier.verify_client_cert(first, rest, self.began).is_err()
+        {
+            return false;
+        }
+        self.checked_by = Arc::downgrade(&port);
+        true
     }
 }
 

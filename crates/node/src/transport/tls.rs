@@ -2,8 +2,8 @@
 //!
 //! The node's certificate, its key and the certificates of authorities are replaced together or not
 //! at all. So a certificate is never used with the key of another one, even if the files are
-//! replaced one after the other. New connections use the new certificates, and existing connections
-//! keep theirs.
+//! replaced one after the other. New connections use the new certificates. Existing connections
+//! keep theirs, unless the authority of their client was removed.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,6 +20,7 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tonic::Extensions;
 use tonic::metadata::MetadataMap;
@@ -102,11 +103,18 @@ struct Loaded {
     authority: Option<Certificates>,
     client_authority: Option<Certificates>,
     /// For ports that clients use.
-    public: Arc<ServerConfig>,
+    public: Arc<Port>,
     /// For the peer port.
-    peers: Arc<ServerConfig>,
+    peers: Arc<Port>,
     /// For the metrics port.
-    observers: Arc<ServerConfig>,
+    observers: Arc<Port>,
+}
+
+/// How a port accepts connections. It is dropped when newer files replace it.
+pub(super) struct Port {
+    pub(super) config: Arc<ServerConfig>,
+    /// The check of clients' certificates in `config`.
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Loaded {
@@ -135,9 +143,11 @@ impl Loaded {
         let for_port = |audience, protocols: &[&str]| {
             let clients = client_authority.as_ref().filter(|_| audience != Audience::Peers);
             let trusted: Vec<_> = authority.iter().chain(clients).collect();
-            let mut config = server_config(&own, &key, &trusted, audience, section)?;
+            let verifier = verifier(&own, &trusted, audience, section)?;
+            let mut config = server_config(&own, &key, verifier.clone())?;
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-            Ok::<_, String>(Arc::new(config))
+            let config = Arc::new(config);
+            Ok::<_, String>(Arc::new(Port { config, verifier }))
         };
         let public = for_port(Audience::Public, &["h2", "http/1.1"])?;
         let peers = for_port(Audience::Peers, &["h2"])?;
@@ -164,50 +174,53 @@ fn roots(authorities: &[&Certificates]) -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-/// How a port presents this node. Clients may show a certificate from the `trusted` authorities.
-/// Those of the nodes come first.
-fn server_config(
+/// Clients may show a certificate from the `trusted` authorities. Those of the nodes come first.
+fn verifier(
     own: &Certificates,
-    key: &PrivateKeyDer<'_>,
     trusted: &[&Certificates],
     audience: Audience,
     section: &TlsSection,
-) -> Result<ServerConfig, String> {
+) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    let Some(authority) = trusted.first() else {
+        return Ok(WebPkiClientVerifier::no_client_auth());
+    };
     let required = match audience {
         Audience::Public => section.require_client_cert,
         Audience::Peers => true,
         Audience::Observers => false,
     };
-    let failed = |error: rustls::Error| format!("{} cannot be used: {error}", own.what);
-    let provider = Arc::new(ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(failed)?;
-    let builder = match trusted.first() {
-        None => builder.with_no_client_auth(),
-        Some(authority) => {
-            let verifier = |authorities| {
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(roots(authorities), provider.clone());
-                let verifier = if required {
-                    verifier
-                } else {
-                    verifier.allow_unauthenticated()
-                };
-                verifier
-                    .build()
-                    .map_err(|error| format!("{} cannot be used: {error}", authority.what))
-            };
-            let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
-            builder.with_client_cert_verifier(Arc::new(Incoming {
-                inner: verifier(trusted)?,
-                of_nodes: verifier(&trusted[..1])?,
-                node_names: own_name.into_iter().chain([section.peer_name.clone()]).collect(),
-                calls_check_dates: audience != Audience::Peers,
-            }))
+    let trusting = |authorities| {
+        let mut verifier = WebPkiClientVerifier::builder_with_provider(
+            roots(authorities),
+            Arc::new(ring::default_provider()),
+        );
+        if !required {
+            verifier = verifier.allow_unauthenticated();
         }
+        verifier
+            .build()
+            .map_err(|error| format!("{} cannot be used: {error}", authority.what))
     };
-    builder
+    let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
+    Ok(Arc::new(Incoming {
+        inner: trusting(trusted)?,
+        of_nodes: trusting(&trusted[..1])?,
+        node_names: own_name.into_iter().chain([section.peer_name.clone()]).collect(),
+        calls_check_dates: audience != Audience::Peers,
+    }))
+}
+
+/// How a port presents this node.
+fn server_config(
+    own: &Certificates,
+    key: &PrivateKeyDer<'_>,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, String> {
+    let failed = |error: rustls::Error| format!("{} cannot be used: {error}", own.what);
+    ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(failed)?
+        .with_client_cert_verifier(verifier)
         .with_single_cert(own.chain.clone(), key.clone_key())
         .map_err(failed)
 }
@@ -432,7 +445,7 @@ impl Tls {
     }
 
     /// How a new connection is accepted.
-    pub(super) fn for_server(&self, audience: Audience) -> Arc<ServerConfig> {
+    pub(super) fn for_server(&self, audience: Audience) -> Arc<Port> {
         let in_use = self.in_use();
         match audience {
             Audience::Public => in_use.public.clone(),

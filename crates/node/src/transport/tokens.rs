@@ -84,7 +84,7 @@ impl Tokens {
             _ => {
                 return Err(invalid(
                     "format",
-                    "must be in one header, `authorization: Bearer TOKEN`",
+                    "must be in one header, `authorization` or `holdfast-authorization`, as `Bearer TOKEN`",
                 ));
             }
         };

@@ -447,3 +447,32 @@ async fn an_authority_for_clients_makes_no_nodes() {
     let refusal = holdfast_node::check_certificates(config).unwrap_err().to_string();
     assert!(refusal.contains("use a separate authority"), "{refusal}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_an_authority_ends_the_connections_of_its_clients() {
+    let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, &company.pem).unwrap();
+    let mut world =
+        World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
+    world
+        .identities
+        .insert("cart.example", company.sign(&["cart.example"]));
+    let [removed, kept] = ["cart.example", "ops"].map(|name| world.client_port(1, name));
+    let reads = async |channel: &Channel| {
+        let request = v1::GetAccountRequest {
+            name: world.account.clone(),
+            ..Default::default()
+        };
+        AccountServiceClient::new(channel.clone())
+            .get_account(request)
+            .await
+            .is_ok()
+    };
+    assert!(reads(&removed).await && reads(&kept).await);
+    std::fs::write(&file, Authority::new().pem).unwrap();
+    eventually("the open connection ends", || async {
+        assert!(reads(&kept).await);
+        !reads(&removed).await
+    })
+    .await;
+}

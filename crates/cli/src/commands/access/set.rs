@@ -86,7 +86,7 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     for v1::AccessRule { caller, roles } in &set.rules {
         if caller != OTHERS && caller.contains('*') && !caller.starts_with(PATTERN) && !roles.is_empty() {
             note!(
-                "`{caller}` covers only the certificate with that name; if you mean many callers, use `{PATTERN}{caller}`"
+                "`{caller}` covers only the caller with exactly that name; if you mean many callers, use `{PATTERN}{caller}`"
             );
         }
     }
