@@ -30,7 +30,7 @@ cni = { bin_dir = "$CACHE/debian/usr/lib/cni", conf_dir = "/run/cni" }
 END
 daemon "containerd-$zone" containerd --config /run/containerd.toml
 eventually ctr version
-ctr --namespace k8s.io images import images.tar
+for archive in images/*.tar; do ctr --namespace k8s.io images import "$archive"; done
 
 cat >/run/kubelet.yaml <<END
 apiVersion: kubelet.config.k8s.io/v1beta1

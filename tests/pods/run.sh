@@ -33,12 +33,6 @@ if [[ ! -e $cache/debian/complete ]]; then
     for package in "$cache"/debian/*.deb; do dpkg --extract "$package" "$cache/debian"; done
     touch "$cache/debian/complete"
 fi
-# The base is this machine's release, because the package needs its libraries.
-suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-if [[ ! -e $cache/$suite.tar ]]; then
-    mmdebstrap --quiet --variant=apt --include=ca-certificates,passwd "$suite" "$cache/new.tar"
-    mv "$cache/new.tar" "$cache/$suite.tar"
-fi
 
 clean() {
     if [[ -e $work/cgroups ]]; then
@@ -55,12 +49,15 @@ clean() {
 clean
 trap 'jobs -pr | xargs -r kill -KILL; wait 2>/dev/null; clean' EXIT
 rm -rf "$cache/logs"
-mkdir -p "$work" "$cache/logs"
+mkdir -p "$work/images" "$cache/logs"
+for package in "$packages"/holdfast_*.deb; do
+    "$here/../../xtask/src/release/image.sh" "$package" "$work/images/$(basename "$package" .deb).tar" "$cache" 9>&-
+done
 echo "The logs of Kubernetes go to $cache/logs."
 
 env --default-signal --ignore-environment TERM="${TERM:-dumb}" HOME="$work" KUBECONFIG="$work/kubeconfig" \
     PATH="$work/bin:$cache/conda/bin:$cache/debian/usr/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
-    HERE="$here" CACHE="$cache" WORK="$work" PACKAGES="$packages" BASE="$cache/$suite.tar" \
+    HERE="$here" CACHE="$cache" WORK="$work" PACKAGES="$packages" \
     setpriv --pdeathsig KILL "$here/isolate.sh" holdfast-pods "$work/cgroups" \
     --net --ipc --pid --fork --kill-child --mount-proc catatonit -- "$here/cluster.sh" "${@:-$here/story.sh}" <&0 &
 wait $!

@@ -11,12 +11,8 @@ trap 'podman rm --all --force --time 0 >/dev/null; umount --lazy --quiet "$work/
 # By default, Podman asks for more than some machines allow.
 limits=(--ulimit "nofile=$(ulimit -Hn)" --ulimit nproc=4096)
 
-# The base is this machine's release, because the package needs its libraries.
-suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-mmdebstrap --quiet --variant=apt "$suite" "$work/base.tar"
-podman import --quiet "$work/base.tar" localhost/base
-podman build --quiet --pull-never --network host --build-arg BASE=localhost/base --tag localhost/holdfast \
-    "${limits[@]}" --file "$root/cluster/Containerfile" "$packages"
+"$root/xtask/src/release/image.sh" "$packages"/holdfast_*.deb "$work/image.tar"
+podman tag "$(podman pull --quiet "docker-archive:$work/image.tar")" localhost/holdfast
 
 install --directory --mode 755 "$work/config"
 install --mode 644 /dev/stdin "$work/config/node.toml" <<'END'

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Usage, as root: image.sh PACKAGE ARCHIVE
+# Usage, as root: image.sh PACKAGE ARCHIVE [CACHE]
 #
 # Builds the image of cluster/Containerfile from a Debian package, without a registry, and runs the demo in it. Then
-# saves it as an archive for `podman load` and `docker load`.
+# saves it as an archive for `podman load` and `docker load`. Tests keep the base in the directory CACHE.
 set -euo pipefail
 package=$1 archive=$2
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd)
@@ -19,9 +19,13 @@ limits=(--ulimit "nofile=$(ulimit -Hn)" --ulimit nproc=4096)
 # and resolver into it, and those must not be published.
 suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
 echo "Building $image for $arch on $suite."
-mmdebstrap --quiet --variant=apt --include=ca-certificates,passwd --architectures="$arch" \
-    --customize-hook="rm -f \"\$1/etc/hostname\" \"\$1/etc/resolv.conf\"" "$suite" "$work/base.tar"
-podman import --quiet --arch "$arch" "$work/base.tar" localhost/base
+base=${3:-$work}/$suite.tar
+if [[ ! -e $base ]]; then
+    mmdebstrap --quiet --variant=apt --include=ca-certificates,passwd --architectures="$arch" \
+        --customize-hook="rm -f \"\$1/etc/hostname\" \"\$1/etc/resolv.conf\"" "$suite" "$base.new.tar"
+    mv "$base.new.tar" "$base"
+fi
+podman import --quiet --arch "$arch" "$base" localhost/base
 install -D --mode 644 --target-directory "$work/context" "$package"
 # With several layers, the image would also keep the package's file.
 podman build --quiet --pull-never --network host --arch "$arch" --build-arg BASE=localhost/base --tag "$image" \
