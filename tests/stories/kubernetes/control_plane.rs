@@ -293,6 +293,11 @@ async fn no_rollback_founds_a_cluster() {
     // The nodes are still empty, and a new release without claims founds again.
     let log = after(&anew);
     assert!(log.contains("created cluster"), "{log}");
+    // After a failed upgrade, Helm no longer knows that job.
+    let helm = &machines.helm;
+    refuses(helm, "upgrade", NO_BUCKET, "pre-upgrade hooks failed");
+    helm.succeed("helm", &["uninstall", "holdfast"]);
+    refuses(helm, "install", NO_BUCKET, no_job);
 }
 
 fn harmful_changes_are_refused(helm: &Helm) {

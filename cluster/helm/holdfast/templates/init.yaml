@@ -56,6 +56,10 @@ metadata:
 {{- with $found.strayClaims }}
   {{- fail (printf "an earlier installation has left claims that no group uses (%s), so this one might found a second cluster: use its groups, or set init=false" (join ", " .)) }}
 {{- end }}
+{{- /* After a failed upgrade, `helm uninstall` misses this job. A job cannot be changed or run again. */}}
+{{- if lookup "batch/v1" "Job" .Release.Namespace (printf "%s-init" .Release.Name) }}
+  {{- fail (printf "an earlier installation has left its job: first run `kubectl delete job %s-init`" .Release.Name) }}
+{{- end }}
 {{- $args := list "cluster" "init" "--wait" "1h" "--admin-endpoints" (join "," $founders) }}
 {{- $record := printf "sh.helm.release.v1.%s.v2" .Release.Name }}
 {{- $signs := list }}

@@ -84,7 +84,9 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     let current = found.access.unwrap_or_default();
     check_first(&current.rules, &set.rules)?;
     for v1::AccessRule { caller, roles } in &set.rules {
-        if caller != OTHERS && caller.contains('*') && !caller.starts_with(PATTERN) && !roles.is_empty() {
+        // No pattern can make operators, so their names are meant as they are.
+        let suits_pattern = !roles.is_empty() && !roles.contains(&v1::Role::Operator.into());
+        if caller != OTHERS && caller.contains('*') && !caller.starts_with(PATTERN) && suits_pattern {
             note!(
                 "`{caller}` covers only the caller with exactly that name; if you mean many callers, use `{PATTERN}{caller}`"
             );

@@ -73,7 +73,7 @@ pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failur
             Err(failure) if since.elapsed() >= command.wait => {
                 let why = format!("the rollout has stopped: {}", failure.message);
                 return Err(Failure::new(Exit::Unavailable, why).hint(
-                    "remove the cause and repeat the command, or roll back to a revision that worked",
+                    "remove the cause and repeat the command, or roll back to the last revision that worked",
                 ));
             }
             Err(failure) if failure.message != told => {

@@ -179,7 +179,7 @@ impl View {
                     .node(pod_of(member))
                     .filter(|node| node.node_id == member.node_id);
                 if let Some(why) = next::trouble(member.node_id, node, leader) {
-                    return Err(wait(why));
+                    return Err(wait(format!("{why}; mend that before you remove voters")));
                 }
             }
         }
