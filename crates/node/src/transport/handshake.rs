@@ -27,7 +27,7 @@ use tokio_rustls::server::TlsStream;
 use super::accept::{Connection, Connections};
 use super::ready_connection::{Encrypted, ReadyConnection, address_of};
 use super::tls::{Audience, Tls};
-use super::verifiers::presented;
+use super::verifiers::presented_with;
 use crate::metric_definitions::CONNECTIONS_SILENT_TOTAL;
 
 /// The first byte of a TLS handshake.
@@ -68,8 +68,14 @@ impl Security {
             }
         };
         stream.fill_buf().await?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let presented = shown.map(presented).transpose().map_err(io::Error::other)?;
+        let port = self.tls.for_server(self.audience);
+        let shown = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::split_first);
+        let presented = shown.map(|(first, rest)| presented_with(first, rest, &*port.verifier));
+        let presented = presented.transpose().map_err(io::Error::other)?;
         Ok(ReadyConnection::Encrypted(Box::new(Encrypted {
             stream,
             presented: presented.map(Arc::new),
