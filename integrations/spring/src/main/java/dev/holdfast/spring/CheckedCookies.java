@@ -13,11 +13,15 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Supplier;
+import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.context.SecurityContextImpl;
 import org.springframework.security.web.authentication.RememberMeServices;
 import org.springframework.security.web.authentication.rememberme.AbstractRememberMeServices;
+import org.springframework.security.web.authentication.rememberme.InvalidCookieException;
+import org.springframework.security.web.authentication.rememberme.PersistentTokenBasedRememberMeServices;
+import org.springframework.security.web.authentication.rememberme.PersistentTokenRepository;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.web.util.WebUtils;
 
@@ -64,7 +68,12 @@ record CheckedCookies(
     }
     // This comes first, so that an outage does not use up a persistent token.
     HoldfastSession grant = sessions.get().findById(REMEMBERED + sent.getValue());
-    // Spring must also see a cookie without a grant, to detect a theft.
+    // Spring would replace this token, and take its next use for a theft.
+    if (grant == null && isLatestOfSeries(sent.getValue())) {
+      original.loginFail(request, response);
+      return null;
+    }
+    // Spring must see any other cookie without a grant, to detect a theft.
     Authentication login = original.autoLogin(request, response);
     if (login == null) {
       return null;
@@ -82,6 +91,25 @@ record CheckedCookies(
   @Override
   public void loginFail(HttpServletRequest request, HttpServletResponse response) {
     original.loginFail(request, response);
+  }
+
+  private boolean isLatestOfSeries(String cookie) {
+    if (!(original instanceof PersistentTokenBasedRememberMeServices)) {
+      return false;
+    }
+    Object tokens = new DirectFieldAccessor(original).getPropertyValue("tokenRepository");
+    Method decode = ReflectionUtils.findMethod(original.getClass(), "decodeCookie", String.class);
+    ReflectionUtils.makeAccessible(decode);
+    try {
+      var parts = (String[]) ReflectionUtils.invokeMethod(decode, original, cookie);
+      var latest =
+          parts.length == 2 && tokens instanceof PersistentTokenRepository repository
+              ? repository.getTokenForSeries(parts[0])
+              : null;
+      return latest != null && latest.getTokenValue().equals(parts[1]);
+    } catch (InvalidCookieException unreadable) {
+      return false;
+    }
   }
 
   private HoldfastSession grantFor(Authentication login) {

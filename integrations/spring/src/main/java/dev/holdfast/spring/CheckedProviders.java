@@ -46,7 +46,6 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<SessionOwners> owners;
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
-  private final OperatorChains chains = new OperatorChains();
   private final OwnChecks checks;
 
   CheckedProviders(
@@ -64,8 +63,8 @@ final class CheckedProviders implements BeanPostProcessor {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
-  OperatorChains chains() {
-    return chains;
+  boolean hasUsersInMemory() {
+    return !inMemory.isEmpty();
   }
 
   OwnChecks checks() {
@@ -75,11 +74,9 @@ final class CheckedProviders implements BeanPostProcessor {
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
     if (leadsToProviders(bean)) {
-      Set<Object> parts = Collections.newSetFromMap(new IdentityHashMap<>());
-      replaceIn(bean, parts);
-      if (bean instanceof SecurityFilterChain) {
-        chains.add(parts);
-      }
+      replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
+    } else if (OwnChecks.isOnlyInMemory(bean)) {
+      inMemory.add((InMemoryUserDetailsManager) bean);
     }
     return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
   }
@@ -106,6 +103,9 @@ final class CheckedProviders implements BeanPostProcessor {
     }
     if (part instanceof AuthenticationManager && part.getClass() != ProviderManager.class) {
       checks.add(part);
+    }
+    if (OwnChecks.isDynamic(part)) {
+      return;
     }
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());

@@ -10,8 +10,11 @@ import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.stream.Stream;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.target.LazyInitTargetSource;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.context.annotation.CommonAnnotationBeanPostProcessor;
+import org.springframework.context.annotation.ContextAnnotationAutowireCandidateResolver;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
@@ -43,6 +46,12 @@ final class OwnChecks {
   /** The frame of a lambda is hidden by default. */
   private static final StackWalker STACK =
       StackWalker.getInstance(Set.of(Option.RETAIN_CLASS_REFERENCE, Option.SHOW_HIDDEN_FRAMES));
+
+  private static final Set<Class<?>> LAZY_LOOKUPS =
+      Set.of(
+          LazyInitTargetSource.class,
+          ContextAnnotationAutowireCandidateResolver.class,
+          CommonAnnotationBeanPostProcessor.class);
 
   private final ListableBeanFactory beans;
   private final Set<Object> found = new CopyOnWriteArraySet<>();
@@ -91,29 +100,49 @@ final class OwnChecks {
   }
 
   private static boolean isUnderstood(Object check, Authentication request) {
-    if (check instanceof AuthenticationProvider provider && !isLazy(check)) {
-      return provider instanceof AccountsProvider
-          || provider instanceof OwnUsersFirst
-          || provider instanceof ManagerBeanFirst
-          || provider instanceof CheckedDaoProvider
+    if (isDynamic(check)) {
+      return isLazy(check);
+    }
+    if (check instanceof AuthenticationProvider provider) {
+      return isOfStarter(provider)
           || provider.getClass() == DaoAuthenticationProvider.class
               && isOnlyInMemory(usersOf(provider))
           || !provider.supports(UsernamePasswordAuthenticationToken.class)
               && !provider.supports(request.getClass());
     }
     // These only pass a request on, to checks that count by themselves.
-    return isLazy(check) || check.getClass().getName().startsWith("org.springframework.");
+    return check.getClass().getName().startsWith("org.springframework.");
+  }
+
+  static boolean isOfStarter(AuthenticationProvider provider) {
+    return provider instanceof AccountsProvider
+        || provider instanceof OwnUsersFirst
+        || provider instanceof ManagerBeanFirst
+        || provider instanceof CheckedDaoProvider;
   }
 
   void warnOnce(String checks) {
-    if (warnings.add(checks)) {
-      LOG.log(
-          Level.WARNING,
-          "beside {0}, the starter admits no account by itself. If it should, set"
-              + " holdfast.security.other-accounts and add {1} to the filter chain",
-          checks,
-          ProviderOnRequest.NAME);
+    logOnce(
+        "beside %s, the starter admits no account by itself. If it should, set".formatted(checks)
+            + " holdfast.security.other-accounts and add "
+            + ProviderOnRequest.NAME
+            + " to the filter chain");
+  }
+
+  void logOnce(String warning) {
+    if (warnings.add(warning)) {
+      LOG.log(Level.WARNING, warning);
     }
+  }
+
+  /** Whether the application has placed a provider of passwords, other than a table. */
+  boolean hasProvidersBesides(List<AuthenticationProvider> defaults) {
+    return all()
+        .filter(one -> !(one instanceof CheckedDaoProvider) && !defaults.contains(one))
+        .anyMatch(
+            one ->
+                one instanceof AuthenticationProvider provider
+                    && provider.supports(UsernamePasswordAuthenticationToken.class));
   }
 
   boolean hasServices() {
@@ -140,7 +169,7 @@ final class OwnChecks {
             frames
                 .filter(frame -> frame.getMethodName().equals("authenticate"))
                 .<Class<?>>map(StackWalker.StackFrame::getDeclaringClass)
-                .filter(type -> !Proxy.isProxyClass(type))
+                .filter(type -> !Proxy.isProxyClass(type) && type != CheckedTokens.class)
                 .toList());
   }
 
@@ -160,8 +189,14 @@ final class OwnChecks {
     return target == null ? part : targetOf(target);
   }
 
-  /** Whether this is a proxy that looks its bean up when it is called. */
+  /** Whether this is Spring's proxy for a lazy bean, which counts by itself. */
   static boolean isLazy(Object part) {
+    Class<?> source = part instanceof Advised proxy ? proxy.getTargetSource().getClass() : null;
+    return source != null && LAZY_LOOKUPS.contains(source.getNestHost());
+  }
+
+  /** Whether this is a proxy that chooses its target when it is called. */
+  static boolean isDynamic(Object part) {
     return part instanceof Advised proxy && !proxy.getTargetSource().isStatic();
   }
 }

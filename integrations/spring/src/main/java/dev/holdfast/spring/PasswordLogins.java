@@ -327,6 +327,10 @@ final class PasswordLogins implements MessageSourceAware {
     } catch (InterruptedException stopping) {
       Thread.currentThread().interrupt();
     }
+    return refusal();
+  }
+
+  BadCredentialsException refusal() {
     return results.refusal();
   }
 

@@ -13,6 +13,7 @@ import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
 import org.springframework.core.ConfigurableObjectInputStream;
@@ -33,6 +34,7 @@ import org.springframework.util.ClassUtils;
  */
 final class SessionCodec {
   private static final int FORMAT = 1;
+  private static final int TEXT_MAX = 1000;
 
   /** No array is longer than the largest item. */
   private static final String LIMITS = "maxdepth=20;maxarray=262144";
@@ -107,21 +109,28 @@ final class SessionCodec {
     protected Object replaceObject(Object next) {
       if (next instanceof AuthenticationException failure) {
         var type = new OfClass(failure.getClass(), -1, 0, 0, 0);
-        if (filter.checkInput(type) == ObjectInputFilter.Status.REJECTED) {
-          return new BadCredentialsException(failure.getMessage());
+        String text = shortened(failure.getMessage());
+        if (filter.checkInput(type) == ObjectInputFilter.Status.REJECTED
+            || !Objects.equals(text, failure.getMessage())) {
+          return new BadCredentialsException(text);
         }
         causes.add(failure.getCause());
         if (failure.getAuthenticationRequest() != null) {
-          String name = failure.getAuthenticationRequest().getName();
+          String name = shortened(failure.getAuthenticationRequest().getName());
           failure.setAuthenticationRequest(
               UsernamePasswordAuthenticationToken.unauthenticated(name, null));
         }
       } else if (next instanceof Throwable cause && causes.contains(cause)) {
-        var plain = new RuntimeException(cause.getMessage());
+        var plain = new RuntimeException(shortened(cause.getMessage()));
         plain.setStackTrace(new StackTraceElement[0]);
         return plain;
       }
       return next;
+    }
+
+    /** A visitor chooses the name, and a message may quote it. */
+    private static String shortened(String text) {
+      return text == null || text.length() <= TEXT_MAX ? text : text.substring(0, TEXT_MAX);
     }
   }
 

@@ -8,6 +8,7 @@ import java.util.function.Supplier;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
+import org.springframework.security.authentication.AccountStatusUserDetailsChecker;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
@@ -55,10 +56,18 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
     CheckedProviders all = beans.getBean(CheckedProviders.class);
     Function<Authentication, Admits> rule =
-        request ->
-            all.chains().hasOwnChainForAccounts()
-                ? Admits.TYPED_NAMES
-                : all.checks().admits(request);
+        request -> {
+          Admits admits = all.checks().admits(request);
+          if (admits != Admits.ALL_ACCOUNTS || users.isEmpty() && !all.hasUsersInMemory()) {
+            return admits;
+          }
+          // Every chain falls back on this manager, and any of them may be meant for operators.
+          all.checks()
+              .logOnce(
+                  "beside users in memory, accounts log in only where you add "
+                      + ProviderOnRequest.NAME);
+          return Admits.TYPED_NAMES;
+        };
     var accounts = new OwnUsersFirst(logins, all.checks(), List.of(), rule, List.of());
     if (own.size() == 1) {
       var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
@@ -69,18 +78,11 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     if (!own.isEmpty()) {
       return List.of();
     }
-    if (!all.checks().hasServices()) {
-      List<AuthenticationProvider> defaults =
-          users.size() == 1
-              ? ofUsers(logins, accounts)
-              : List.of(new ManagerBeanFirst(manager, accounts));
-      if (!users.isEmpty()) {
-        all.chains().setGlobal(global::getObject, defaults);
-      }
-      return defaults;
-    }
     if (users.size() == 1) {
       return ofUsers(logins, accounts);
+    }
+    if (!all.checks().hasServices()) {
+      return List.of(new ManagerBeanFirst(manager, accounts));
     }
     // Spring chooses none of several services, and no account may get past them.
     var noUsers = new DaoAuthenticationProvider(new InMemoryUserDetailsManager());
@@ -109,6 +111,16 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
       accounts.checks().setGlobalTable(table);
       return List.of(new OwnUsersFirst(logins, accounts.checks(), List.of(table)));
     }
-    return List.of(dao, accounts);
+    List<AuthenticationProvider> defaults = List.of(dao, accounts);
+    // With a second service bean in the place of the accounts, Spring would give this to no chain.
+    dao.setPostAuthenticationChecks(
+        user -> {
+          if (accounts.checks().hasProvidersBesides(defaults)) {
+            accounts.checks().logOnce("users in memory log in only where you add their bean");
+            throw logins.refusal();
+          }
+          new AccountStatusUserDetailsChecker().check(user);
+        });
+    return defaults;
   }
 }

@@ -322,10 +322,12 @@ class OwnBeansTest extends WithNode {
 
   @ParameterizedTest
   @CsvSource({
-    "operators, nothing, root, ada",
-    "operators+accounts, nothing, root+ada, ada",
-    "operators, operators, root+ada, root+ada",
-    "nothing, accounts, root, root+ada"
+    "operators, nothing, root, nobody",
+    "operators, accounts, root, ada",
+    "operators+accounts, accounts, root+ada, ada",
+    "operators, operators, root, root",
+    "nothing, nothing, root, root",
+    "nothing, accounts, nobody, ada"
   })
   void chainsKeepOperatorsAndAccountsApart(
       String office, String shop, String inOffice, String inShop) throws Exception {
@@ -337,6 +339,18 @@ class OwnBeansTest extends WithNode {
       assertEquals(admitted.contains("root") ? IN : WRONG, post("root", "own"));
       assertEquals(admitted.contains("ada") ? IN : WRONG, post("ada@example.com", PASSWORD));
     }
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void accountsInAPrivateManagerStayOutOfTheOperatorsChain(boolean isBean) throws Exception {
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    start(giving("operators", operators), isBean ? new Object[] {operators} : new Object[0]);
+    assertEquals(IN, post("root", "own"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+    var starter = application.getBean(ProviderOnRequest.NAME, AuthenticationProvider.class);
+    var customers = new ProviderManager(starter);
+    assertEquals("ada", customers.authenticate(request("ada", PASSWORD)).getName());
   }
 
   private static Wiring giving(String kinds, UserDetailsService operators) {
@@ -383,9 +397,13 @@ class OwnBeansTest extends WithNode {
         };
     var customers = new UsernamePasswordAuthenticationFilter(own);
     customers.setFilterProcessesUrl("/customers");
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
     start(
-        chain -> chain.addFilterBefore(customers, UsernamePasswordAuthenticationFilter.class),
-        new InMemoryUserDetailsManager(user("root", "{noop}own")));
+        chain -> {
+          chain.addFilterBefore(customers, UsernamePasswordAuthenticationFilter.class);
+          giving("operators+accounts", operators).apply(chain);
+        },
+        operators);
     assertEquals(IN, post("root", "own"));
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
@@ -425,7 +443,7 @@ class OwnBeansTest extends WithNode {
   @Test
   void usersInMemoryAreNoAccounts() throws Exception {
     var users = new InMemoryUserDetailsManager(user("ada", "{noop}own"), user("root", BCRYPT));
-    start(chain -> {}, users);
+    start(giving("operators+accounts", users), users);
     assertEquals(IN, post("ada", "own"));
     assertEquals(IN, post("ada@example.com", PASSWORD));
     holdfast.accounts().create("namesake", draft -> draft.username("root"));
@@ -488,6 +506,17 @@ class OwnBeansTest extends WithNode {
       assertEquals(3, sessions().findByPrincipalName(ada).size());
       assertEquals(0, sessions().findByPrincipalName("ada").size());
       end.execute();
+      String revoked = rememberMe;
+      assertEquals("null", remembered("/"));
+      rememberMe = revoked;
+      assertEquals("null", remembered("/"));
+    }
+    if (isPersistent) {
+      // Spring still detects a theft, and ends the thief's cookie.
+      assertEquals(IN, post("guest", PASSWORD));
+      var owner = to("/").header("Cookie", rememberMe).build();
+      assertEquals("guest", remembered("/"));
+      http.send(owner, HttpResponse.BodyHandlers.discarding());
       assertEquals("null", remembered("/"));
     }
     assertEquals(IN, post("bob", PASSWORD));

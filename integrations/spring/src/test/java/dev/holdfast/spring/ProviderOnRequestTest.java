@@ -5,11 +5,15 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import dev.holdfast.HoldfastException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.aop.target.HotSwappableTargetSource;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
@@ -285,6 +289,57 @@ class ProviderOnRequestTest extends WithNode {
         .withBean("first", Veto.class)
         .withBean("second", Veto.class)
         .run(context -> assertThat(context).getFailure().hasMessageContaining("in creation"));
+  }
+
+  @Test
+  void aBanReachesAnyProvider() {
+    var dao = new DaoAuthenticationProvider(name -> new User(name, BCRYPT, List.of()));
+    application()
+        .withBean(ProviderManager.class, () -> new ProviderManager(new Veto(dao)))
+        .run(
+            context -> {
+              var manager = context.getBean(ProviderManager.class);
+              assertEquals("ada@example.com", nameAfter(manager, "ada"));
+              holdfast.accounts().restrict("ada", "fraud");
+              assertThrows(DisabledException.class, () -> nameAfter(manager, "ada"));
+              assertEquals("staff@example.com", nameAfter(manager, "staff"));
+            });
+  }
+
+  @Test
+  void onlyUsersInMemoryPassAWrapperWhileTheClusterIsAway() throws Exception {
+    var users = new InMemoryUserDetailsManager(new User("root@example.com", BCRYPT, List.of()));
+    var dao = new DaoAuthenticationProvider(name -> new User(name, BCRYPT, List.of()));
+    users.createUser(new User("root", BCRYPT, List.of()));
+    var root = UsernamePasswordAuthenticationToken.unauthenticated("root", PASSWORD);
+    try (var silent = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"))) {
+      application()
+          .withPropertyValues(
+              "holdfast.endpoints=127.0.0.1:" + silent.getLocalPort(), "holdfast.timeout=200ms")
+          .withBean(UserDetailsService.class, () -> users)
+          .withBean(ProviderManager.class, () -> new ProviderManager(new Veto(dao)))
+          .run(
+              context -> {
+                var manager = context.getBean(ProviderManager.class);
+                assertEquals("root", manager.authenticate(root).getName());
+                assertEquals("root@example.com", nameAfter(manager, "root"));
+                assertThrows(HoldfastException.class, () -> nameAfter(manager, "ada"));
+              });
+    }
+  }
+
+  @Test
+  void theRefusalBehindASwappableProxyStands() {
+    var nobody = new Veto(new DaoAuthenticationProvider(new InMemoryUserDetailsManager()));
+    var own =
+        ProxyFactory.getProxy(AuthenticationProvider.class, new HotSwappableTargetSource(nobody));
+    application()
+        .run(
+            context -> {
+              var manager = new ProviderManager(own, named(context));
+              context.getAutowireCapableBeanFactory().initializeBean(manager, "chain");
+              assertThrows(BadCredentialsException.class, () -> nameAfter(manager, "ada"));
+            });
   }
 
   private static String nameAfter(ProviderManager manager, String id) {

@@ -188,6 +188,16 @@ class SessionCodecTest {
     }
   }
 
+  @Test
+  void aFailedLoginWithAHugeNameStaysSmall() {
+    String name = "x".repeat(300_000);
+    for (String text : List.of("wrong", name)) {
+      var failure = new BadCredentialsException(text, new IllegalStateException(name));
+      failure.setAuthenticationRequest(WithNode.request(name, "secret"));
+      assertTrue(codec().encode(with(failure), 0).length < 50_000);
+    }
+  }
+
   private SessionCodec codec(String... allowed) {
     return new SessionCodec(List.of(allowed), getClass().getClassLoader());
   }
