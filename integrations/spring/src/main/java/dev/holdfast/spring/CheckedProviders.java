@@ -18,6 +18,7 @@ import org.springframework.security.authentication.AuthenticationManagerResolver
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
@@ -46,7 +47,9 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Supplier<SessionOwners> owners;
   private final Supplier<HoldfastSessionRepository> sessions;
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
+  private final Set<Object> placedInMemory = new CopyOnWriteArraySet<>();
   private final OwnChecks checks;
+  private volatile boolean placesAccounts;
 
   CheckedProviders(
       OwnChecks checks,
@@ -63,8 +66,16 @@ final class CheckedProviders implements BeanPostProcessor {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
-  boolean hasUsersInMemory() {
-    return !inMemory.isEmpty();
+  /** Records that an application with login beans has asked for the starter's provider. */
+  void notePlacedAccounts() {
+    placesAccounts = true;
+  }
+
+  /** Whether a request that reaches the global manager may be meant for users in memory. */
+  boolean mayBeForOperators(Authentication request, boolean hasUsersBean) {
+    return OperatorsOnly.hasSeen(request)
+        || !placedInMemory.containsAll(inMemory)
+        || hasUsersBean && placesAccounts;
   }
 
   OwnChecks checks() {
@@ -110,6 +121,7 @@ final class CheckedProviders implements BeanPostProcessor {
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
       providers.replaceAll(this::forManager);
+      notePlacedUsers(providers);
       providers.replaceAll(
           one ->
               one instanceof AccountsProvider accounts
@@ -130,6 +142,22 @@ final class CheckedProviders implements BeanPostProcessor {
           replaceIn(field.get(part), seen);
         },
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
+  }
+
+  private void notePlacedUsers(List<AuthenticationProvider> providers) {
+    // The global manager has that provider from the start. Others have it only at a second visit.
+    if (providers.stream().anyMatch(OwnUsersFirst.class::isInstance)) {
+      return;
+    }
+    List<Object> users =
+        providers.stream()
+            .filter(one -> one.getClass() == DaoAuthenticationProvider.class)
+            .map(OwnChecks::usersOf)
+            .toList();
+    placedInMemory.addAll(users);
+    if (!users.isEmpty() && !providers.contains(new OperatorsOnly())) {
+      providers.add(new OperatorsOnly());
+    }
   }
 
   /** Lets the application's tables and providers decide first, whatever their order. */

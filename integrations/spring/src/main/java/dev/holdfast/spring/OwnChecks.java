@@ -117,6 +117,7 @@ final class OwnChecks {
   static boolean isOfStarter(AuthenticationProvider provider) {
     return provider instanceof AccountsProvider
         || provider instanceof OwnUsersFirst
+        || provider instanceof OperatorsOnly
         || provider instanceof ManagerBeanFirst
         || provider instanceof CheckedDaoProvider;
   }

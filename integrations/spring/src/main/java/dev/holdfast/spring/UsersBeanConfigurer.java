@@ -58,13 +58,12 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     Function<Authentication, Admits> rule =
         request -> {
           Admits admits = all.checks().admits(request);
-          if (admits != Admits.ALL_ACCOUNTS || users.isEmpty() && !all.hasUsersInMemory()) {
+          if (admits != Admits.ALL_ACCOUNTS || !all.mayBeForOperators(request, !users.isEmpty())) {
             return admits;
           }
-          // Every chain falls back on this manager, and any of them may be meant for operators.
           all.checks()
               .logOnce(
-                  "beside users in memory, accounts log in only where you add "
+                  "a chain that may be for users in memory admits accounts only if you add "
                       + ProviderOnRequest.NAME);
           return Admits.TYPED_NAMES;
         };

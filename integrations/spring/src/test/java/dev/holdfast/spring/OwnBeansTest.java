@@ -322,7 +322,7 @@ class OwnBeansTest extends WithNode {
 
   @ParameterizedTest
   @CsvSource({
-    "operators, nothing, root, nobody",
+    "operators, nothing, root, ada",
     "operators, accounts, root, ada",
     "operators+accounts, accounts, root+ada, ada",
     "operators, operators, root, root",
