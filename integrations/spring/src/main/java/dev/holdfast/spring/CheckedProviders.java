@@ -66,6 +66,10 @@ final class CheckedProviders implements BeanPostProcessor {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
+  boolean hasPlacedUsers() {
+    return !placedInMemory.isEmpty();
+  }
+
   /** Records that an application with login beans has asked for the starter's provider. */
   void notePlacedAccounts() {
     placesAccounts = true;
@@ -76,6 +80,10 @@ final class CheckedProviders implements BeanPostProcessor {
     return OperatorsOnly.hasSeen(request)
         || !placedInMemory.containsAll(inMemory)
         || hasUsersBean && placesAccounts;
+  }
+
+  Bans bans() {
+    return new Bans(logins, owners);
   }
 
   OwnChecks checks() {
@@ -103,7 +111,8 @@ final class CheckedProviders implements BeanPostProcessor {
 
   /** Follows the fields of Spring's classes, because few of its wrappers have getters. */
   private void replaceIn(Object given, Set<Object> seen) {
-    Object part = OwnChecks.targetOf(given);
+    Object part =
+        OwnChecks.targetOf(given instanceof Bans.CheckedManager own ? own.original() : given);
     if (part instanceof List<?> parts) {
       parts.stream()
           .filter(CheckedProviders::leadsToProviders)
@@ -121,7 +130,11 @@ final class CheckedProviders implements BeanPostProcessor {
     if (part instanceof ProviderManager manager) {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
       providers.replaceAll(this::forManager);
-      notePlacedUsers(providers);
+      // HttpSecurity gives its managers a parent. A manager bean alone may belong to no chain.
+      notePlacedUsers(
+          providers,
+          field(manager, "parent") != null
+              || seen.stream().anyMatch(SecurityFilterChain.class::isInstance));
       providers.replaceAll(
           one ->
               one instanceof AccountsProvider accounts
@@ -139,12 +152,17 @@ final class CheckedProviders implements BeanPostProcessor {
           if (field.getType() == RememberMeServices.class) {
             field.set(part, CheckedCookies.ifNeeded(field.get(part), sessions, owners));
           }
+          if (field.getType() == AuthenticationManager.class
+              && bans().around((AuthenticationManager) field.get(part))
+                  instanceof Bans.CheckedManager checked) {
+            field.set(part, checked);
+          }
           replaceIn(field.get(part), seen);
         },
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
   }
 
-  private void notePlacedUsers(List<AuthenticationProvider> providers) {
+  private void notePlacedUsers(List<AuthenticationProvider> providers, boolean isInChain) {
     // The global manager has that provider from the start. Others have it only at a second visit.
     if (providers.stream().anyMatch(OwnUsersFirst.class::isInstance)) {
       return;
@@ -154,7 +172,9 @@ final class CheckedProviders implements BeanPostProcessor {
             .filter(one -> one.getClass() == DaoAuthenticationProvider.class)
             .map(OwnChecks::usersOf)
             .toList();
-    placedInMemory.addAll(users);
+    if (isInChain) {
+      placedInMemory.addAll(users);
+    }
     if (!users.isEmpty() && !providers.contains(new OperatorsOnly())) {
       providers.add(new OperatorsOnly());
     }
@@ -200,7 +220,7 @@ final class CheckedProviders implements BeanPostProcessor {
   }
 
   AuthenticationProvider forManager(AuthenticationProvider provider) {
-    return CheckedTokens.ifNeeded(checked(provider), logins, owners);
+    return CheckedTokens.ifNeeded(checked(provider), bans());
   }
 
   /** A subclass is the application's own check, which may ask for a second factor. */

@@ -1,31 +1,15 @@
 package dev.holdfast.spring;
 
-import dev.holdfast.HoldfastException;
-import java.util.function.Supplier;
+import org.springframework.security.authentication.AnonymousAuthenticationProvider;
 import org.springframework.security.authentication.AuthenticationProvider;
-import org.springframework.security.authentication.DisabledException;
-import org.springframework.security.authentication.RememberMeAuthenticationProvider;
-import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
-import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationProvider;
 import org.springframework.security.core.Authentication;
-import org.springframework.security.core.userdetails.UserDetails;
 
-/**
- * Keeps a remembered cookie, a one-time token, a provider of passwords or any provider of the
- * application from admitting a restricted account.
- */
-record CheckedTokens(
-    AuthenticationProvider original,
-    Supplier<PasswordLogins> logins,
-    Supplier<SessionOwners> owners)
-    implements AuthenticationProvider {
-  static AuthenticationProvider ifNeeded(
-      AuthenticationProvider provider,
-      Supplier<PasswordLogins> logins,
-      Supplier<SessionOwners> owners) {
+/** Keeps a provider from admitting a restricted account. */
+record CheckedTokens(AuthenticationProvider original, Bans bans) implements AuthenticationProvider {
+  static AuthenticationProvider ifNeeded(AuthenticationProvider provider, Bans bans) {
     return isNeeded((AuthenticationProvider) OwnChecks.targetOf(provider))
-        ? new CheckedTokens(provider, logins, owners)
+        ? new CheckedTokens(provider, bans)
         : provider;
   }
 
@@ -39,10 +23,9 @@ record CheckedTokens(
     if (target instanceof DaoAuthenticationProvider) {
       return !OwnChecks.isOnlyInMemory(OwnChecks.usersOf(target));
     }
-    return target instanceof RememberMeAuthenticationProvider
-        || target instanceof OneTimeTokenAuthenticationProvider
-        || !target.getClass().getName().startsWith("org.springframework.")
-        || target.supports(UsernamePasswordAuthenticationToken.class);
+    // With OAuth2, the issuer decides, and a resource server must not need the cluster.
+    return !(target instanceof AnonymousAuthenticationProvider)
+        && !target.getClass().getName().matches("org\\.springframework\\..*\\.oauth2\\..*");
   }
 
   @Override
@@ -52,31 +35,6 @@ record CheckedTokens(
 
   @Override
   public Authentication authenticate(Authentication request) {
-    Authentication login = original.authenticate(request);
-    if (login != null && isRefused(login)) {
-      throw new DisabledException("User is disabled");
-    }
-    return login;
-  }
-
-  /** A user in memory needs no cluster. */
-  private boolean isRefused(Authentication login) {
-    if (!owners.get().isInMemory().test(login.getName())) {
-      return CurrentRequest.get().call(() -> isBarred(login));
-    }
-    try {
-      return isBarred(login);
-    } catch (HoldfastException failure) {
-      if (CurrentRequest.isOutage(failure)) {
-        return false;
-      }
-      throw failure;
-    }
-  }
-
-  private boolean isBarred(Authentication login) {
-    return owners.get().isBarred(login.getName())
-        || login.getPrincipal() instanceof UserDetails user
-            && logins.get().isMisnamed(user, owners.get());
+    return bans.check(original.authenticate(request));
   }
 }

@@ -136,10 +136,12 @@ final class OwnChecks {
     }
   }
 
-  /** Whether the application has placed a provider of passwords, other than a table. */
+  /** Whether the application has placed a provider of passwords, other than a plain one. */
   boolean hasProvidersBesides(List<AuthenticationProvider> defaults) {
     return all()
         .filter(one -> !(one instanceof CheckedDaoProvider) && !defaults.contains(one))
+        .filter(one -> !(one instanceof OperatorsOnly))
+        .filter(one -> one.getClass() != DaoAuthenticationProvider.class)
         .anyMatch(
             one ->
                 one instanceof AuthenticationProvider provider

@@ -90,7 +90,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
 
   private AuthenticationManager managerBesides(AuthenticationManager global) {
     AuthenticationManager bean = beans.getBeanProvider(AuthenticationManager.class).getIfUnique();
-    return bean == global ? null : bean;
+    return bean == global ? null : beans.getBean(CheckedProviders.class).bans().around(bean);
   }
 
   private List<String> namesOf(Class<?> type) {
@@ -114,7 +114,8 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     // With a second service bean in the place of the accounts, Spring would give this to no chain.
     dao.setPostAuthenticationChecks(
         user -> {
-          if (accounts.checks().hasProvidersBesides(defaults)) {
+          if (beans.getBean(CheckedProviders.class).hasPlacedUsers()
+              || accounts.checks().hasProvidersBesides(defaults)) {
             accounts.checks().logOnce("users in memory log in only where you add their bean");
             throw logins.refusal();
           }

@@ -353,6 +353,14 @@ class OwnBeansTest extends WithNode {
     assertEquals("ada", customers.authenticate(request("ada", PASSWORD)).getName());
   }
 
+  @Test
+  void aManagerBeanForOperatorsOpensNoChainToAccounts() throws Exception {
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    start(chain -> {}, operators, new ProviderManager(new DaoAuthenticationProvider(operators)));
+    assertEquals(IN, post("root", "own"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
   private static Wiring giving(String kinds, UserDetailsService operators) {
     return chain -> {
       if (kinds.contains("operators")) {

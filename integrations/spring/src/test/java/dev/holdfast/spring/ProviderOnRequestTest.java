@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import dev.holdfast.HoldfastException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -33,6 +34,8 @@ import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationProvider;
+import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationToken;
 
 /** The starter's provider reaches an application's own managers only if it asks for that. */
 class ProviderOnRequestTest extends WithNode {
@@ -303,6 +306,25 @@ class ProviderOnRequestTest extends WithNode {
               holdfast.accounts().restrict("ada", "fraud");
               assertThrows(DisabledException.class, () -> nameAfter(manager, "ada"));
               assertEquals("staff@example.com", nameAfter(manager, "staff"));
+            });
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void aBanReachesAPreAuthenticatedLoginAndAnOwnManager(boolean isOwn) {
+    var trusting = new PreAuthenticatedAuthenticationProvider();
+    trusting.setPreAuthenticatedUserDetailsService(one -> new User(one.getName(), "", List.of()));
+    var manager =
+        new ProviderManager(
+            isOwn ? new ArrayList<>() : new ArrayList<>(List.of(trusting)), trusting::authenticate);
+    var request = new PreAuthenticatedAuthenticationToken("ada@example.com", "");
+    application()
+        .withBean(ProviderManager.class, () -> manager)
+        .run(
+            context -> {
+              assertEquals("ada@example.com", manager.authenticate(request).getName());
+              holdfast.accounts().restrict("ada", "fraud");
+              assertThrows(DisabledException.class, () -> manager.authenticate(request));
             });
   }
 
