@@ -10,7 +10,7 @@
 //! way.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures::Stream;
 use holdfast_types::Millis;
@@ -27,7 +27,7 @@ use tokio_rustls::server::TlsStream;
 use super::accept::{Connection, Connections};
 use super::ready_connection::{Encrypted, ReadyConnection, address_of};
 use super::tls::{Audience, Tls};
-use super::verifiers::presented_with;
+use super::verifiers::presented;
 use crate::metric_definitions::CONNECTIONS_SILENT_TOTAL;
 
 /// The first byte of a TLS handshake.
@@ -52,10 +52,7 @@ impl Security {
     /// Makes the handshake, with the certificates that are in use now.
     async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
         let from = address_of(&connection);
-        let (acceptor, checked_by) = {
-            let port = self.tls.for_server(self.audience);
-            (TlsAcceptor::from(port.config.clone()), Arc::downgrade(&port))
-        };
+        let acceptor = TlsAcceptor::from(self.tls.for_server(self.audience).config.clone());
         let mut stream: TlsStream<Connection> = match acceptor.accept(connection).into_fallible().await {
             Ok(stream) => stream,
             Err((error, connection)) => {
@@ -68,19 +65,15 @@ impl Security {
             }
         };
         stream.fill_buf().await?;
-        let port = self.tls.for_server(self.audience);
-        let shown = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(<[_]>::split_first);
-        let presented = shown.map(|(first, rest)| presented_with(first, rest, &*port.verifier));
-        let presented = presented.transpose().map_err(io::Error::other)?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let presented = shown.map(presented).transpose().map_err(io::Error::other)?;
         Ok(ReadyConnection::Encrypted(Box::new(Encrypted {
             stream,
             presented: presented.map(Arc::new),
             security: self,
-            checked_by,
+            // A resumed session has skipped the check, so the first read repeats it.
+            checked_by: Weak::new(),
+            checked_until: None,
             began: UnixTime::now(),
         })))
     }

@@ -20,6 +20,7 @@ use super::buffers::Buffers;
 use super::handshake::{Handshakes, Security};
 use super::tls::{Audience, Port};
 use super::tokens::WrongSignatures;
+use super::verifiers::end_of;
 
 /// The most that one read returns. HTTP/1.1 doubles its buffer whenever a read fills it, up to 400
 /// KiB for each connection.
@@ -39,6 +40,8 @@ pub(super) struct Encrypted {
     pub(super) security: Security,
     /// What has last accepted the client's certificate.
     pub(super) checked_by: Weak<Port>,
+    /// When the next authority expires on which that check may depend.
+    pub(super) checked_until: Option<UnixTime>,
     pub(super) began: UnixTime,
 }
 
@@ -50,7 +53,7 @@ impl Encrypted {
             return Ok(());
         };
         let what = if !is_trusted {
-            "is from an authority that was removed"
+            "is from an authority that was removed or has expired"
         } else if *audience == Audience::Peers && tls.is_revoked(&presented.serial) {
             // Other ports check this for each call, so that its error can say so.
             "is revoked"
@@ -65,16 +68,27 @@ impl Encrypted {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
     }
 
-    /// Repeats the check of the handshake if the node has read other files since.
+    /// Repeats the check of the handshake after new files, and whenever an authority expires.
     fn is_trusted(&mut self) -> bool {
-        if self.checked_by.strong_count() > 0 {
+        if self.checked_by.strong_count() > 0 && self.checked_until.is_none_or(|end| UnixTime::now() <= end) {
             return true;
         }
-        let port = self.security.tls.for_server(self.security.audience);
-        if let Some([first, rest @ ..]) = self.stream.get_ref().1.peer_certificates()
-            && port.verifier.verify_client_cert(first, rest, self.began).is_err()
-        {
-            return false;
+        let (port, now) = (
+            self.security.tls.for_server(self.security.audience),
+            UnixTime::now(),
+        );
+        if let Some([first, rest @ ..]) = self.stream.get_ref().1.peer_certificates() {
+            // An expiry must not cut all nodes off from each other at one moment.
+            let at = if self.security.audience == Audience::Peers {
+                self.began
+            } else {
+                now
+            };
+            if port.verifier.verify_client_cert(first, rest, at).is_err() {
+                return false;
+            }
+            let ends = rest.iter().map(end_of).chain(port.authority_ends.iter().copied());
+            self.checked_until = ends.filter(|end| *end >= now).min();
         }
         self.checked_by = Arc::downgrade(&port);
         true

@@ -3,7 +3,7 @@
 //! The node's certificate, its key and the certificates of authorities are replaced together or not
 //! at all. So a certificate is never used with the key of another one, even if the files are
 //! replaced one after the other. New connections use the new certificates. Existing connections
-//! keep theirs, unless the authority of their client was removed.
+//! keep theirs, unless the authority of their client was removed or has expired.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,7 +18,7 @@ use holdfast_wire::status::Problem;
 use parking_lot::{Mutex, RwLock};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring;
-use rustls::pki_types::{PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -31,7 +31,7 @@ use super::client_certificates::{Expiring, Logged};
 use super::client_name::client_name;
 use super::ready_connection::Client;
 use super::tokens::Tokens;
-use super::verifiers::{Incoming, Outgoing, Revoked, presented};
+use super::verifiers::{Incoming, Outgoing, Revoked, end_of, presented};
 use super::{Expiry, Presented, Reread, Shown, Token, TransportError};
 use crate::config::{Config, TlsSection};
 
@@ -115,6 +115,8 @@ pub(super) struct Port {
     pub(super) config: Arc<ServerConfig>,
     /// The check of clients' certificates in `config`.
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
+    /// When its authorities for clients expire.
+    pub(super) authority_ends: Vec<UnixTime>,
 }
 
 impl Loaded {
@@ -147,7 +149,12 @@ impl Loaded {
             let mut config = server_config(&own, &key, verifier.clone())?;
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             let config = Arc::new(config);
-            Ok::<_, String>(Arc::new(Port { config, verifier }))
+            let authority_ends = clients.iter().flat_map(|file| &file.chain).map(end_of).collect();
+            Ok::<_, String>(Arc::new(Port {
+                config,
+                verifier,
+                authority_ends,
+            }))
         };
         let public = for_port(Audience::Public, &["h2", "http/1.1"])?;
         let peers = for_port(Audience::Peers, &["h2"])?;
@@ -168,9 +175,9 @@ impl Loaded {
     }
 }
 
-fn roots(authorities: &[&Certificates]) -> Arc<RootCertStore> {
+fn roots(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.iter().flat_map(|file| file.chain.iter().cloned()));
+    roots.add_parsable_certificates(authorities.iter().cloned());
     Arc::new(roots)
 }
 
@@ -189,7 +196,7 @@ fn verifier(
         Audience::Peers => true,
         Audience::Observers => false,
     };
-    let trusting = |authorities| {
+    let trusting = |authorities: &[CertificateDer<'static>]| {
         let mut verifier = WebPkiClientVerifier::builder_with_provider(
             roots(authorities),
             Arc::new(ring::default_provider()),
@@ -201,10 +208,15 @@ fn verifier(
             .build()
             .map_err(|error| format!("{} cannot be used: {error}", authority.what))
     };
+    let all: Vec<_> = trusted.iter().flat_map(|file| file.chain.clone()).collect();
+    let of_clients = all[authority.chain.len()..]
+        .chunks(1)
+        .map(|one| Ok((end_of(&one[0]), trusting(one)?)));
     let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
     Ok(Arc::new(Incoming {
-        inner: trusting(trusted)?,
-        of_nodes: trusting(&trusted[..1])?,
+        inner: trusting(&all)?,
+        of_nodes: trusting(&authority.chain)?,
+        of_clients: of_clients.collect::<Result<_, String>>()?,
         node_names: own_name.into_iter().chain([section.peer_name.clone()]).collect(),
         calls_check_dates: audience != Audience::Peers,
     }))
@@ -465,7 +477,7 @@ impl Tls {
             Some(authority) => {
                 let provider = Arc::new(ring::default_provider());
                 let inner =
-                    WebPkiServerVerifier::builder_with_provider(roots(&[authority]), provider).build();
+                    WebPkiServerVerifier::builder_with_provider(roots(&authority.chain), provider).build();
                 let verifier = Outgoing {
                     inner: inner.map_err(|error| error.to_string())?,
                     revoked: self.0.revoked.clone(),

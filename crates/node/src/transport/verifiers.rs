@@ -29,27 +29,10 @@ pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<Presented, E
     })
 }
 
-/// Like [`presented`], but the certificate ends with the first intermediate that it depends on.
-/// Open connections and resumed sessions would otherwise outlast that.
-pub(super) fn presented_with(
-    certificate: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-    verifier: &dyn ClientCertVerifier,
-) -> Result<Presented, Error> {
-    let mut own = presented(certificate)?;
-    for intermediate in intermediates {
-        let end = presented(intermediate)?.valid_until;
-        // A client may send more than it needs, such as an earlier certificate of its authority.
-        let later = UnixTime::since_unix_epoch(Duration::from_millis(end.plus(1_000).0)).max(UnixTime::now());
-        if end < own.valid_until
-            && verifier
-                .verify_client_cert(certificate, intermediates, later)
-                .is_err()
-        {
-            own.valid_until = end;
-        }
-    }
-    Ok(own)
+/// The last second of a certificate. One that cannot be read counts as expired.
+pub(super) fn end_of(certificate: &CertificateDer<'_>) -> UnixTime {
+    let end_ms = presented(certificate).map_or(0, |dates| dates.valid_until.0);
+    UnixTime::since_unix_epoch(Duration::from_millis(end_ms))
 }
 
 /// The revoked certificates, for connections between nodes. Clones share them.
@@ -77,6 +60,8 @@ pub(super) struct Incoming {
     /// Checks the certificates with one of `node_names`. Such a name often is an operator, so no
     /// authority for clients may give it.
     pub(super) of_nodes: Arc<dyn ClientCertVerifier>,
+    /// Each authority for clients alone, with its expiry. `inner` ignores the dates of authorities.
+    pub(super) of_clients: Vec<(UnixTime, Arc<dyn ClientCertVerifier>)>,
     pub(super) node_names: Vec<String>,
     /// Whether each call checks the dates of its certificate (`access`). The handshake then accepts
     /// a certificate that is only out of date, so that the error of the call can say so.
@@ -113,7 +98,19 @@ impl ClientCertVerifier for Incoming {
             true => &self.of_nodes,
             false => &self.inner,
         };
-        verifier.verify_client_cert(certificate, intermediates, at)
+        let verified = verifier.verify_client_cert(certificate, intermediates, at)?;
+        let Some(&(not_after, _)) = self.of_clients.iter().find(|(end, _)| *end < at) else {
+            return Ok(verified);
+        };
+        let current = self
+            .of_clients
+            .iter()
+            .filter(|(end, _)| *end >= at)
+            .map(|(_, one)| one);
+        current
+            .chain([&self.of_nodes])
+            .find_map(|one| one.verify_client_cert(certificate, intermediates, at).ok())
+            .ok_or(CertificateError::ExpiredContext { time: at, not_after }.into())
     }
 
     fn client_auth_mandatory(&self) -> bool {
@@ -190,49 +187,5 @@ impl ServerCertVerifier for Outgoing {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.inner.supported_verify_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
-    use rustls::RootCertStore;
-    use rustls::server::WebPkiClientVerifier;
-
-    use super::*;
-
-    fn authority(name: &str, until: i32) -> CertificateParams {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = date_time_ymd(until, 1, 1);
-        params
-    }
-
-    #[test]
-    fn a_certificate_ends_with_an_intermediate_that_it_needs() {
-        let [root_key, middle_key, key] = [(); 3].map(|()| KeyPair::generate().unwrap());
-        let mut roots = RootCertStore::empty();
-        roots
-            .add(authority("root", 4000).self_signed(&root_key).unwrap().into())
-            .unwrap();
-        let root = Issuer::new(authority("root", 4000), root_key);
-        let chain = [2000, 3000].map(|until| {
-            authority("middle", until)
-                .signed_by(&middle_key, &root)
-                .unwrap()
-                .der()
-                .clone()
-        });
-        let middle = Issuer::new(authority("middle", 3000), middle_key);
-        let own = CertificateParams::default().signed_by(&key, &middle).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider)
-            .build()
-            .unwrap();
-        for last in 0..2 {
-            let found = presented_with(own.der(), &chain[..=last], &*verifier).unwrap();
-            assert_eq!(found.valid_until, presented(&chain[last]).unwrap().valid_until);
-        }
     }
 }

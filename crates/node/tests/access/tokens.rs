@@ -458,21 +458,50 @@ async fn removing_an_authority_ends_the_connections_of_its_clients() {
         .identities
         .insert("cart.example", company.sign(&["cart.example"]));
     let [removed, kept] = ["cart.example", "ops"].map(|name| world.client_port(1, name));
-    let reads = async |channel: &Channel| {
+    assert!(world.reads_on(&removed).await && world.reads_on(&kept).await);
+    std::fs::write(&file, Authority::new().pem).unwrap();
+    eventually("the open connection ends", || async {
+        assert!(world.reads_on(&kept).await);
+        !world.reads_on(&removed).await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_end_when_their_intermediate_expires() {
+    let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, &company.pem).unwrap();
+    let mut world =
+        World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
+    // One is sent by its client, and the other is in the file without its root.
+    let [sent, listed] =
+        [&company, &Authority::new()].map(|root| root.intermediate_for(Duration::from_secs(28)));
+    std::fs::write(&file, format!("{}{}", company.pem, listed.pem)).unwrap();
+    let (pem, key) = sent.sign(&["sent"]);
+    world.identities.extend([
+        ("sent", (pem + &sent.pem, key)),
+        ("listed", listed.sign(&["listed"])),
+        ("kept", company.sign(&["kept"])),
+    ]);
+    let channels = ["sent", "listed", "kept"].map(|name| world.client_port(1, name));
+    for expected in [[true, true, true], [false, false, true]] {
+        eventually(&format!("the reads are {expected:?}"), || async {
+            futures::future::join_all(channels.iter().map(|channel| world.reads_on(channel))).await
+                == expected
+        })
+        .await;
+    }
+}
+
+impl World {
+    async fn reads_on(&self, channel: &Channel) -> bool {
         let request = v1::GetAccountRequest {
-            name: world.account.clone(),
+            name: self.account.clone(),
             ..Default::default()
         };
         AccountServiceClient::new(channel.clone())
             .get_account(request)
             .await
             .is_ok()
-    };
-    assert!(reads(&removed).await && reads(&kept).await);
-    std::fs::write(&file, Authority::new().pem).unwrap();
-    eventually("the open connection ends", || async {
-        assert!(reads(&kept).await);
-        !reads(&removed).await
-    })
-    .await;
+    }
 }

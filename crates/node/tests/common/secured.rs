@@ -40,6 +40,20 @@ impl Authority {
         }
     }
 
+    pub(crate) fn intermediate_for(&self, valid: Duration) -> Self {
+        let mut params = CertificateParams::default();
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "intermediate");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = (SystemTime::now() + valid).into();
+        let key = KeyPair::generate().unwrap();
+        Authority {
+            pem: params.signed_by(&key, &self.issuer).unwrap().pem(),
+            issuer: Issuer::new(params, key),
+        }
+    }
+
     /// A certificate with these names, and its key.
     pub(crate) fn sign(&self, names: &[&str]) -> (String, String) {
         self.sign_for_days(names, 1_000)
