@@ -1,6 +1,7 @@
 //! The certificates, the issuer and the roles of a cluster with `tuning.tls`.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_bench::IssuerKey;
@@ -12,6 +13,8 @@ use crate::cluster::Site;
 use crate::steps::job::Token;
 
 const KEY: IssuerKey = IssuerKey(1);
+/// A load ends if its first reads fail. Its warm-up must be a second longer than this.
+const GOOD_AT_FIRST: Duration = Duration::from_secs(5);
 /// What a command needs in the cluster's home.
 pub(super) const VARIABLES: [(&str, &str); 3] = [
     ("HOLDFAST_TLS_CA", "ca.pem"),
@@ -68,9 +71,11 @@ pub(super) fn tls(site: &Site, has_token: bool) -> Result<TlsOptions> {
 pub(super) fn token(kind: Token) -> TokenSource {
     let ids: Vec<_> = (0..17).map(|_| uuid::Uuid::now_v7()).collect();
     let claims = json!({ "iss": "bench", "aud": "holdfast", "sub": "load", "exp": u32::MAX, "ids": ids });
-    let token = match kind {
-        Token::Good => KEY.sign(&claims),
-        Token::Forged => IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims),
-    };
-    TokenSource::supplier(move || Ok(token.clone()))
+    let good = KEY.sign(&claims);
+    let forged = IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
+    let began = Instant::now();
+    TokenSource::supplier(move || match kind {
+        Token::Forged if began.elapsed() > GOOD_AT_FIRST => Ok(forged.clone()),
+        _ => Ok(good.clone()),
+    })
 }
