@@ -320,7 +320,7 @@ fn request_fields_say_how_they_behave() {
             let in_request = inside.last().is_some_and(|message| {
                 message.starts_with("message ") && (message.ends_with("Request") || name == "account")
             });
-            if in_request && line.contains(" = ") && !line.starts_with("//") {
+            if in_request && line.contains(" = ") && !line.starts_with("//") && !line.starts_with("option ") {
                 assert!(line.contains("google.api.field_behavior"), "{name}.proto: {line}");
             }
         }
