@@ -31,7 +31,7 @@ use super::client_certificates::{Expiring, Logged};
 use super::client_name::client_name;
 use super::ready_connection::Client;
 use super::tokens::Tokens;
-use super::verifiers::{Incoming, Outgoing, Revoked, end_of, presented};
+use super::verifiers::{Incoming, Outgoing, Revoked, end_of, life_of, presented};
 use super::{Expiry, Presented, Reread, Shown, Token, TransportError};
 use crate::config::{Config, TlsSection};
 
@@ -211,7 +211,7 @@ fn verifier(
     let all: Vec<_> = trusted.iter().flat_map(|file| file.chain.clone()).collect();
     let of_clients = all[authority.chain.len()..]
         .chunks(1)
-        .map(|one| Ok((end_of(&one[0]), trusting(one)?)));
+        .map(|one| Ok((life_of(&one[0]), trusting(one)?)));
     let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
     Ok(Arc::new(Incoming {
         inner: trusting(&all)?,

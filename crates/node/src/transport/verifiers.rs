@@ -1,6 +1,7 @@
 //! What this node adds to the usual checks of a TLS handshake.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +30,15 @@ pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<Presented, E
     })
 }
 
-/// The last second of a certificate. One that cannot be read counts as expired.
+/// The first and the last second of a certificate. One that cannot be read counts as expired.
+pub(super) fn life_of(certificate: &CertificateDer<'_>) -> RangeInclusive<UnixTime> {
+    let dates = presented(certificate).map_or([0; 2], |dates| [dates.valid_from.0, dates.valid_until.0]);
+    let [first, last] = dates.map(|ms| UnixTime::since_unix_epoch(Duration::from_millis(ms)));
+    first..=last
+}
+
 pub(super) fn end_of(certificate: &CertificateDer<'_>) -> UnixTime {
-    let end_ms = presented(certificate).map_or(0, |dates| dates.valid_until.0);
-    UnixTime::since_unix_epoch(Duration::from_millis(end_ms))
+    *life_of(certificate).end()
 }
 
 /// The revoked certificates, for connections between nodes. Clones share them.
@@ -60,8 +66,8 @@ pub(super) struct Incoming {
     /// Checks the certificates with one of `node_names`. Such a name often is an operator, so no
     /// authority for clients may give it.
     pub(super) of_nodes: Arc<dyn ClientCertVerifier>,
-    /// Each authority for clients alone, with its expiry. `inner` ignores the dates of authorities.
-    pub(super) of_clients: Vec<(UnixTime, Arc<dyn ClientCertVerifier>)>,
+    /// Each authority for clients alone, with its life. `inner` ignores the dates of authorities.
+    pub(super) of_clients: Vec<(RangeInclusive<UnixTime>, Arc<dyn ClientCertVerifier>)>,
     pub(super) node_names: Vec<String>,
     /// Whether each call checks the dates of its certificate (`access`). The handshake then accepts
     /// a certificate that is only out of date, so that the error of the call can say so.
@@ -99,18 +105,23 @@ impl ClientCertVerifier for Incoming {
             false => &self.inner,
         };
         let verified = verifier.verify_client_cert(certificate, intermediates, at)?;
-        let Some(&(not_after, _)) = self.of_clients.iter().find(|(end, _)| *end < at) else {
+        if self.of_clients.iter().all(|(life, _)| life.contains(&at)) {
             return Ok(verified);
-        };
-        let current = self
-            .of_clients
-            .iter()
-            .filter(|(end, _)| *end >= at)
-            .map(|(_, one)| one);
-        current
-            .chain([&self.of_nodes])
-            .find_map(|one| one.verify_client_cert(certificate, intermediates, at).ok())
-            .ok_or(CertificateError::ExpiredContext { time: at, not_after }.into())
+        }
+        let signed =
+            |one: &dyn ClientCertVerifier| one.verify_client_cert(certificate, intermediates, at).is_ok();
+        let mut refusal = CertificateError::UnknownIssuer;
+        for (life, _) in self.of_clients.iter().filter(|(_, one)| signed(&**one)) {
+            let (time, not_before, not_after) = (at, *life.start(), *life.end());
+            refusal = if at < not_before {
+                CertificateError::NotValidYetContext { time, not_before }
+            } else if at > not_after {
+                CertificateError::ExpiredContext { time, not_after }
+            } else {
+                return Ok(verified);
+            };
+        }
+        signed(&*self.of_nodes).then_some(verified).ok_or(refusal.into())
     }
 
     fn client_auth_mandatory(&self) -> bool {

@@ -468,23 +468,25 @@ async fn removing_an_authority_ends_the_connections_of_its_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_end_when_their_intermediate_expires() {
+async fn an_intermediate_counts_only_within_its_dates() {
     let (company, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, &company.pem).unwrap();
     let mut world =
         World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
     // One is sent by its client, and the other is in the file without its root.
-    let [sent, listed] =
-        [&company, &Authority::new()].map(|root| root.intermediate_for(Duration::from_secs(28)));
-    std::fs::write(&file, format!("{}{}", company.pem, listed.pem)).unwrap();
+    let after = |seconds| SystemTime::now() + Duration::from_secs(seconds);
+    let [sent, listed] = [&company, &Authority::new()].map(|root| root.intermediate(UNIX_EPOCH, after(28)));
+    let early = Authority::new().intermediate(after(3_600), after(7_200));
+    std::fs::write(&file, format!("{}{}{}", company.pem, listed.pem, early.pem)).unwrap();
     let (pem, key) = sent.sign(&["sent"]);
     world.identities.extend([
         ("sent", (pem + &sent.pem, key)),
         ("listed", listed.sign(&["listed"])),
+        ("early", early.sign(&["early"])),
         ("kept", company.sign(&["kept"])),
     ]);
-    let channels = ["sent", "listed", "kept"].map(|name| world.client_port(1, name));
-    for expected in [[true, true, true], [false, false, true]] {
+    let channels = ["sent", "listed", "early", "kept"].map(|name| world.client_port(1, name));
+    for expected in [[true, true, false, true], [false, false, false, true]] {
         eventually(&format!("the reads are {expected:?}"), || async {
             futures::future::join_all(channels.iter().map(|channel| world.reads_on(channel))).await
                 == expected

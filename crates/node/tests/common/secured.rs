@@ -40,13 +40,13 @@ impl Authority {
         }
     }
 
-    pub(crate) fn intermediate_for(&self, valid: Duration) -> Self {
+    pub(crate) fn intermediate(&self, from: SystemTime, until: SystemTime) -> Self {
         let mut params = CertificateParams::default();
         params
             .distinguished_name
             .push(rcgen::DnType::CommonName, "intermediate");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = (SystemTime::now() + valid).into();
+        (params.not_before, params.not_after) = (from.into(), until.into());
         let key = KeyPair::generate().unwrap();
         Authority {
             pem: params.signed_by(&key, &self.issuer).unwrap().pem(),
