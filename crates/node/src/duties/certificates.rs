@@ -58,10 +58,11 @@ pub fn certificate_warnings(config: &Config) -> Result<Vec<String>, StartError> 
     Ok(warnings)
 }
 
-/// A message for each file with a certificate that expires soon.
+/// A message for each file with a certificate that expires soon, or with none that is valid.
 fn expiring(tls: &Tls, now: Millis) -> Vec<String> {
     let expiries = tls.expiries();
-    expiries.iter().filter_map(|expiry| expiry.warning(now)).collect()
+    let warnings = expiries.iter().filter_map(|expiry| expiry.warning(now));
+    warnings.chain(tls.clients_locked_out()).collect()
 }
 
 /// Reads the configured certificates. An objection to one does not stop the start: others may

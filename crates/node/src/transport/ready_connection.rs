@@ -53,7 +53,7 @@ impl Encrypted {
             return Ok(());
         };
         let what = if !is_trusted {
-            "is from an authority that was removed or has expired"
+            "is no longer accepted by the authorities in use"
         } else if *audience == Audience::Peers && tls.is_revoked(&presented.serial) {
             // Other ports check this for each call, so that its error can say so.
             "is revoked"

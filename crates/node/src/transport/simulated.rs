@@ -100,6 +100,10 @@ impl Tls {
         Vec::new()
     }
 
+    pub(crate) fn clients_locked_out(&self) -> Option<String> {
+        None
+    }
+
     pub(crate) fn for_peers(&self) -> Option<PeerTls> {
         None
     }

@@ -3,7 +3,7 @@
 //! The node's certificate, its key and the certificates of authorities are replaced together or not
 //! at all. So a certificate is never used with the key of another one, even if the files are
 //! replaced one after the other. New connections use the new certificates. Existing connections
-//! keep theirs, unless the authority of their client was removed or has expired.
+//! keep theirs, as long as the authorities in use accept their client.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -404,6 +404,16 @@ impl Tls {
                 .and_then(|authority| authority.expiry("client_ca")),
         ];
         expiries.into_iter().flatten().collect()
+    }
+
+    /// A message if all authorities for clients are outside their dates. Such a file is used even
+    /// so, because the earlier one may have an authority that must no longer count.
+    pub(crate) fn clients_locked_out(&self) -> Option<String> {
+        let in_use = self.in_use();
+        let file = in_use.client_authority.as_ref()?;
+        let is_valid = |one| life_of(one).contains(&UnixTime::now());
+        (!file.chain.iter().any(is_valid))
+            .then(|| format!("{} has no authority that is valid now", file.what))
     }
 
     /// Whether clients are asked for certificates, which give them their names.

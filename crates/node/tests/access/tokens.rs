@@ -493,6 +493,12 @@ async fn an_intermediate_counts_only_within_its_dates() {
         })
         .await;
     }
+    std::fs::write(&file, &early.pem).unwrap();
+    eventually("an alarm says that no client can connect", || async {
+        let alarms = world.alarms(1).await;
+        format!("{alarms:?}").contains("no authority that is valid now")
+    })
+    .await;
 }
 
 impl World {
