@@ -88,8 +88,8 @@ pub use items::{
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
-    LoginName, LookedUp, find_account, find_person, look_up, look_up_login, look_up_passkey, lookup_accepts,
-    note_survivor, read_account, read_credentials,
+    LoginName, LookedUp, find_account, find_person, look_up, look_up_login, look_up_passkey, note_survivor,
+    read_account, read_credentials,
 };
 pub use merge::{Moved, Remains};
 pub use normalize::canonicalize;

@@ -153,13 +153,6 @@ pub fn read_credentials<V: View>(
     Ok((credentials, activity))
 }
 
-/// Whether a lookup may return this account after the claim on `identifier` has led to it. The
-/// account must still list the identifier, and under [`UnverifiedPolicy::HoldOnly`] the identifier
-/// must be verified.
-pub fn lookup_accepts(account: &Account, identifier: &CanonicalIdentifier, config: &RealmConfig) -> bool {
-    listed(account, identifier).is_some_and(|listed| answers(listed, false, config))
-}
-
 fn listed<'a>(account: &'a Account, identifier: &CanonicalIdentifier) -> Option<&'a Identifier> {
     let bytes = identifier.claim_bytes();
     let mut identifiers = account.identifiers.iter();

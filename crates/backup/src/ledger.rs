@@ -25,7 +25,7 @@ use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::history::History;
-pub use self::holdings::{Holdings, oldest_copy};
+pub use self::holdings::Holdings;
 pub use self::keeper::Keeper;
 pub(crate) use self::later::Known;
 pub use self::later::{Doubt, Later, Lineage};

@@ -60,7 +60,7 @@ pub use error::{BackupError, Obstacle, Refusal, StoreError, Trouble};
 pub use format::Format;
 pub use generations::{Chosen, Descent, Generations, Kin, Lifting, Removal, Role, Summary, Wanted};
 pub use key::{Key, Keys};
-pub use ledger::{Doubt, Holdings, Keeper, Later, Ledger, Lineage, Predecessors, oldest_copy};
+pub use ledger::{Doubt, Holdings, Keeper, Later, Ledger, Lineage, Predecessors};
 pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
 pub use pace::Pace;

@@ -69,13 +69,3 @@ impl Holdings {
         ));
     }
 }
-
-/// The place has no state and no log entry from before this log index. The inner error says why
-/// that is not known.
-///
-/// # Errors
-/// If the place cannot be examined.
-pub async fn oldest_copy(place: &Place, cluster_id: &str) -> Result<Result<u64, String>, BackupError> {
-    let found = Holdings::read(place, cluster_id).await?;
-    Ok(found.doubt.map_or(Ok(found.oldest), Err))
-}
