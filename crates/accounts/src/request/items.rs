@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_types::{AccountId, ItemPlace, ItemValue, Millis, Stamp};
+use holdfast_types::{AccountId, Feature, ItemPlace, ItemValue, Millis, Stamp};
 
 use super::{ChangeIdentifiers, NewAccount, Update};
 use crate::ExpiryKey;
@@ -196,6 +196,46 @@ pub enum ItemAction {
     },
     /// All items of its collection are deleted.
     Clear,
+}
+
+// These matches have no catch-all, so that a new action must state its rights and its feature.
+impl ItemAction {
+    /// Whether the caller must have the right to read the collection.
+    pub fn needs_read_right(&self) -> bool {
+        match self {
+            Self::Keep | Self::Take | Self::Update { .. } | Self::Add { .. } => true,
+            Self::Put { .. } | Self::Delete | Self::Clear => false,
+        }
+    }
+
+    /// Whether the caller must have the right to write the collection.
+    pub fn needs_write_right(&self) -> bool {
+        match self {
+            Self::Keep => false,
+            Self::Put { .. }
+            | Self::Update { .. }
+            | Self::Delete
+            | Self::Take
+            | Self::Add { .. }
+            | Self::Clear => true,
+        }
+    }
+
+    /// What all members must support before a step at `path` with this action is proposed.
+    /// `by_key` is [`Transaction::by_key`].
+    pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
+        let is_alone = path == StepPath::Alone;
+        match self {
+            Self::Update { expiry, .. } if *expiry == Expiry::Never => Feature::RealmItems,
+            Self::Update { .. } => Feature::Transactions,
+            Self::Take if !is_alone => Feature::RealmItems,
+            Self::Add { .. } if !is_alone => Feature::Transactions,
+            Self::Add { bounds, .. } if bounds.is_some() || by_key => Feature::RealmItems,
+            Self::Keep | Self::Put { .. } | Self::Delete | Self::Take | Self::Add { .. } | Self::Clear => {
+                Feature::Items
+            }
+        }
+    }
 }
 
 /// When an item expires.

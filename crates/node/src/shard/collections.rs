@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_accounts::{ItemAction, Transaction};
+use holdfast_accounts::Transaction;
 use holdfast_types::{Caller, OnMerge, Realm, Role};
 
 use crate::base::failure::Failure;
@@ -71,14 +71,15 @@ pub(crate) fn require_for(
     };
     let mut needed = BTreeSet::new();
     for step in transaction.all_steps() {
-        let uses: &[Use] = match step.action {
-            // Finding the account of a key is a read.
-            _ if transaction.by_key && is_unique(&step.place.collection) => &[Use::Read, Use::Write],
-            ItemAction::Keep => &[Use::Read],
-            ItemAction::Take | ItemAction::Update { .. } | ItemAction::Add { .. } => &[Use::Read, Use::Write],
-            ItemAction::Put { .. } | ItemAction::Delete | ItemAction::Clear => &[Use::Write],
-        };
-        needed.extend(uses.iter().map(|how| (step.place.collection.as_str(), *how)));
+        let name = step.place.collection.as_str();
+        // Finding the account of a key is a read.
+        let needs_both = transaction.by_key && is_unique(name);
+        if needs_both || step.action.needs_read_right() {
+            needed.insert((name, Use::Read));
+        }
+        if needs_both || step.action.needs_write_right() {
+            needed.insert((name, Use::Write));
+        }
     }
     needed.retain(|(name, _)| realm.config.collections.contains_key(*name));
     needed

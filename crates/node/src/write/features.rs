@@ -1,8 +1,8 @@
 //! The newest [`Feature`] that an operation or the rules of a realm need.
 
 use holdfast_accounts::{
-    Expiry, IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemAction, ItemCondition,
-    ItemStep, Lifecycle, NewAccount, NewRestriction, Operation, StepPath, Transaction, Use,
+    IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition, ItemStep, Lifecycle,
+    NewAccount, NewRestriction, Operation, Transaction, Use,
 };
 use holdfast_types::{AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig};
 
@@ -98,21 +98,10 @@ fn of_use(what: Use) -> Feature {
 /// Earlier releases could not read the record of some transactions, or recognise their retries. A
 /// step in a collection of the realm needs no more than that collection does.
 fn of_transaction(transaction: &Transaction) -> Feature {
-    let of_step = |step: &ItemStep| match (&step.action, step.path == StepPath::Alone) {
-        _ if matches!(step.condition, ItemCondition::Value(_)) => Feature::RealmItems,
-        (ItemAction::Add { bounds, .. }, true) if bounds.is_some() || transaction.by_key => {
-            Feature::RealmItems
-        }
-        (ItemAction::Take, false)
-        | (
-            ItemAction::Update {
-                expiry: Expiry::Never,
-                ..
-            },
-            _,
-        ) => Feature::RealmItems,
-        (ItemAction::Update { .. }, _) | (ItemAction::Add { .. }, false) => Feature::Transactions,
-        _ => Feature::Items,
+    let of_step = |step: &ItemStep| {
+        let compares_value = matches!(step.condition, ItemCondition::Value(_));
+        let of_action = step.action.feature(step.path, transaction.by_key);
+        of_action.max(newest([(compares_value, Feature::RealmItems)]))
     };
     let parts = || transaction.parts.iter();
     let own = newest([
