@@ -5,8 +5,7 @@
 //! Four judges go by these notes:
 //!
 //! - *erasure*: once the cluster calls a purge clean, no member's disk has the marker. Nothing of
-//! the
-//!   other people is lost.
+//!   the other people is lost.
 //! - *receipts*: a receipt is right about whether the consumer has stored the purge.
 //! - *keys*: new keys take effect only if every member has their root key. In the end, every node
 //!   reads all secrets with the newest root key alone.
@@ -21,7 +20,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, v1};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -29,6 +27,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{self, Cluster};
 use crate::config::Configuration;
 use crate::judges::Violation;
+use crate::judges::person::{Deed, FIRST, Person, Stage};
 use crate::trace;
 use crate::workload::convert::duration;
 
@@ -41,32 +40,54 @@ const EXPIRING: &str = "address";
 /// The pause between two looks at the cluster, and before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(150);
 
-/// Whether an account or a key exists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Kept,
-    /// The request to remove it has had no answer.
-    Unknown,
-    Removed,
-}
-
-/// What is known about an account.
+/// Where an account is in the log and in the ledger.
 #[derive(Debug, Clone)]
-struct Person {
+struct Progress {
     /// It had its values and its purpose key after this log entry.
     complete_at: u64,
-    fate: Fate,
-    key: Bytes,
-    key_fate: Fate,
     /// Its purge has at most this number in the ledger.
     number: Option<u64>,
     /// The disks were searched for it.
     is_checked: bool,
 }
 
+/// The person of one story.
+#[derive(Debug, Clone)]
+struct Subject {
+    person: Person,
+    /// A withdrawal or a purge of the first account that has had no answer.
+    pending: Option<Deed>,
+    /// By side, for the accounts that are complete. Only they are judged.
+    progress: Vec<Progress>,
+}
+
+impl Subject {
+    /// The complete accounts, each as this subject and a side.
+    fn accounts(&self) -> impl Iterator<Item = (&Self, usize)> {
+        (0..self.progress.len()).map(move |side| (self, side))
+    }
+
+    /// Whether a purge that covers this account has had no answer.
+    fn is_purge_open(&self, side: usize) -> bool {
+        self.pending == Some(Deed::Purged) && self.person.holder(side) == FIRST
+    }
+
+    /// Accepts the state before the pending request, or the state after it.
+    fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
+        let before = self.person.judge_erasure(side, is_gone, keys);
+        let Some(deed) = &self.pending else {
+            return before;
+        };
+        let mut after = self.person.clone();
+        after.note(FIRST, deed.clone());
+        after.judge_erasure(side, is_gone, keys).or(before)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Notes {
-    people: BTreeMap<String, Person>,
+    /// By the id of the first account.
+    people: BTreeMap<String, Subject>,
     /// The log entries after which a story was in the middle.
     moments: Vec<u64>,
     /// The last of them at which a person who was erased later still had two accounts.
@@ -180,10 +201,12 @@ impl People {
             .as_ref()
             .map_or(0, |erasures| erasures.clean_number);
         let mut due = Vec::new();
-        for (id, person) in &mut self.notes.lock().people {
-            if !person.is_checked && person.number.is_some_and(|number| number <= clean) {
-                person.is_checked = true;
-                due.push(id.clone());
+        for subject in self.notes.lock().people.values_mut() {
+            for (id, progress) in subject.person.ids.iter().zip(&mut subject.progress) {
+                if !progress.is_checked && progress.number.is_some_and(|number| number <= clean) {
+                    progress.is_checked = true;
+                    due.push(id.clone());
+                }
             }
         }
         for (id, member) in due
@@ -246,12 +269,12 @@ impl People {
     async fn forget(&self, client: &Client, options: &CallOptions) -> Result<u64, ClientError> {
         let number = client.forget(v1::ForgetRequest::default(), options).await?.number;
         let mut notes = self.notes.lock();
-        for person in notes
-            .people
-            .values_mut()
-            .filter(|person| person.fate == Fate::Removed)
-        {
-            person.number.get_or_insert(number);
+        for subject in notes.people.values_mut() {
+            for (side, progress) in subject.progress.iter_mut().enumerate() {
+                if subject.person.stage(side) == Stage::Gone {
+                    progress.number.get_or_insert(number);
+                }
+            }
         }
         Ok(number)
     }
@@ -264,10 +287,18 @@ impl People {
         };
         let client = Client::connect(config).map_err(|error| error.to_string())?;
         let people = self.notes.lock().people.clone();
-        for (id, person) in people.iter().filter(|(_, person)| person.fate != Fate::Unknown) {
+        let accounts: Vec<_> = people.values().flat_map(Subject::accounts).collect();
+        for (subject, side) in accounts {
+            if subject.is_purge_open(side) {
+                continue;
+            }
+            let (id, stage) = (&subject.person.ids[side], subject.person.stage(side));
+            let is_gone = stage == Stage::Gone;
             let failed = |error: ClientError| format!("{id} cannot be read from {address}: {error}");
             let keys = purpose_keys(&client, id, options).await.map_err(failed)?;
-            if let Some(why) = person.judge_keys(keys.iter().map(|key| &key.id[..])) {
+            let key_ids: Vec<_> = keys.iter().map(|key| &key.id[..]).collect();
+            // The next read shows whether the account really is at this stage.
+            if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
                 self.wrong("erasure", format!("on {address}, {id} {why}"));
             }
             let request = v1::GetAccountRequest {
@@ -275,15 +306,12 @@ impl People {
                 ..Default::default()
             };
             let account = match client.get_account(request, options).await {
-                Err(error) if error.reason == "ACCOUNT_PURGED" && person.fate == Fate::Removed => continue,
+                Err(error) if error.reason == "ACCOUNT_PURGED" && is_gone => continue,
                 found => found.map_err(failed)?.account.unwrap_or_default(),
             };
             let is_merged = !account.merged_into.is_empty();
-            if !is_merged && (person.fate == Fate::Removed || account.display_name != marker(id)) {
-                self.wrong(
-                    "erasure",
-                    format!("{id} is {:?}, but reads {account:?}", person.fate),
-                );
+            if !is_merged && (is_gone || account.display_name != marker(id)) {
+                self.wrong("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
             }
             if account.attributes.contains_key(EXPIRING) {
                 // The rules are applied soon after the realm has changed.
@@ -294,17 +322,6 @@ impl People {
             }
         }
         Ok(())
-    }
-}
-
-impl Person {
-    /// What is wrong if the account has the keys with these ids.
-    fn judge_keys<'k>(&self, mut ids: impl Iterator<Item = &'k [u8]>) -> Option<&'static str> {
-        match (ids.any(|id| id == self.key), self.fate, self.key_fate) {
-            (true, Fate::Removed, _) | (true, _, Fate::Removed) => Some("has a key that was destroyed"),
-            (false, Fate::Kept, Fate::Kept) => Some("has lost its key"),
-            _ => None,
-        }
     }
 }
 

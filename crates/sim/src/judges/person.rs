@@ -1,8 +1,10 @@
-//! What must be true of a person in a long life, and what a restore may change about that.
+//! What must be true of a person, and what a restore may change about that.
 //!
 //! A person has two accounts, and the second can be merged into the first. One client makes all
 //! their requests, and repeats each until it has an answer. So only a purge at the end of the
 //! grace period happens without the model being told.
+//!
+//! Long lives use [`Person::judge`]. The stories about privacy use [`Person::judge_erasure`].
 
 use std::collections::BTreeSet;
 
@@ -248,6 +250,25 @@ impl Person {
         Ok(())
     }
 
+    /// Judges whether an account is gone, and the ids of the keys that it or its survivor has. Only
+    /// its own keys are required, so the state may be from before a merge. Nothing is learned.
+    ///
+    /// # Errors
+    /// What is wrong with the account.
+    pub fn judge_erasure(&self, side: usize, is_gone: bool, keys: &[&[u8]]) -> Result<(), &'static str> {
+        let found: BTreeSet<_> = keys.iter().map(|id| Thing::Key(id.to_vec())).collect();
+        let has_lost_key = self.accounts[side].things.difference(&found).any(Thing::is_key);
+        match (self.stage(side) == Stage::Gone, is_gone) {
+            (true, false) => Err("is back"),
+            (false, true) => Err("is purged"),
+            // A purge destroys all keys, but does not list them in `destroyed_keys`.
+            (true, true) if !found.is_empty() => Err("has a key after its purge"),
+            _ if !found.is_disjoint(&self.destroyed_keys) => Err("has a key that was destroyed"),
+            (false, false) if has_lost_key => Err("has lost its key"),
+            _ => Ok(()),
+        }
+    }
+
     fn judge_stage(&mut self, side: usize, found: &Account, now_ms: u64) -> Result<(), Wrong> {
         let account = &mut self.accounts[side];
         if std::mem::take(&mut self.is_hold_open[side]) {
@@ -370,6 +391,61 @@ mod tests {
             person.judge(&read, true, 10).unwrap_err().judge,
             "nothing forgotten"
         );
+    }
+
+    const KEYS: [&[u8]; 2] = [b"first", b"second"];
+
+    /// Like `after`, but each account begins with its key.
+    fn with_keys(deeds: &[Deed]) -> Person {
+        let mut person = after(&[]);
+        for side in [FIRST, SECOND] {
+            person.note(side, Deed::Added(Thing::Key(KEYS[side].to_vec())));
+        }
+        for deed in deeds {
+            person.note(FIRST, deed.clone());
+        }
+        person
+    }
+
+    #[test]
+    fn a_merged_account_must_keep_its_own_key() {
+        let person = with_keys(&[Deed::Merged(true)]);
+        for (side, other) in [(FIRST, SECOND), (SECOND, FIRST)] {
+            assert_eq!(person.judge_erasure(side, false, &KEYS), Ok(()));
+            assert_eq!(person.judge_erasure(side, false, &[KEYS[side]]), Ok(()));
+            assert_eq!(
+                person.judge_erasure(side, false, &[KEYS[other]]),
+                Err("has lost its key")
+            );
+            assert_eq!(person.judge_erasure(side, true, &[]), Err("is purged"));
+        }
+    }
+
+    #[test]
+    fn a_purged_account_stays_gone_and_has_no_key() {
+        let person = with_keys(&[Deed::Merged(true), Deed::Purged]);
+        for side in [FIRST, SECOND] {
+            assert_eq!(person.judge_erasure(side, true, &[]), Ok(()));
+            assert_eq!(person.judge_erasure(side, false, &[]), Err("is back"));
+            assert_eq!(
+                person.judge_erasure(side, true, &[KEYS[side]]),
+                Err("has a key after its purge")
+            );
+        }
+    }
+
+    #[test]
+    fn a_withdrawal_destroys_the_second_key_only_during_a_merge() {
+        let apart = with_keys(&[Deed::Withdrew]);
+        assert_eq!(apart.judge_erasure(SECOND, false, &[]), Err("has lost its key"));
+        let person = with_keys(&[Deed::Merged(true), Deed::Withdrew, Deed::Merged(false)]);
+        for side in [FIRST, SECOND] {
+            assert_eq!(person.judge_erasure(side, false, &[]), Ok(()));
+            assert_eq!(
+                person.judge_erasure(side, false, &[KEYS[side]]),
+                Err("has a key that was destroyed")
+            );
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, AccountState, Clock, ClusterId, Millis};
 use uuid::Uuid;
 
-use super::{Fate, People, REALM, keys};
+use super::{People, REALM, Subject, keys};
 use crate::backups::PLACE;
 use crate::cluster::SkewedClock;
 use crate::workload::dice::Dice;
@@ -145,18 +145,19 @@ impl People {
 
     fn compare(&self, rows: &RowView, moment: u64) -> Result<(), Failed> {
         let people = self.notes.lock().people.clone();
-        for (id, person) in people.iter().filter(|(_, person)| person.complete_at <= moment) {
+        for (subject, side) in people.values().flat_map(Subject::accounts) {
+            if subject.progress[side].complete_at > moment {
+                continue;
+            }
+            let id = &subject.person.ids[side];
             let found = find_person(rows, &AccountId::new(id.clone())?)?.ok_or("an account is missing")?;
             let consents = rows
                 .get::<kind::Consents>(&found.id)?
                 .map(|row| row.value)
                 .unwrap_or_default();
-            let wrong = match (person.fate, found.state() == AccountState::Deleted) {
-                (Fate::Removed, false) => Some("is back"),
-                (Fate::Kept, true) => Some("is purged"),
-                _ => person.judge_keys(consents.keys.iter().map(|key| &key.id[..])),
-            };
-            if let Some(why) = wrong {
+            let key_ids: Vec<_> = consents.keys.iter().map(|key| &key.id[..]).collect();
+            let is_gone = found.state() == AccountState::Deleted;
+            if let Err(why) = subject.judge_erasure(side, is_gone, &key_ids) {
                 self.wrong(
                     "restores",
                     format!("after a restore of entry {moment}, {id} {why}"),

@@ -7,8 +7,11 @@ use holdfast_client::{ClientError, v1};
 use tokio::time::{Instant, sleep};
 
 use super::consumer::Consumer;
-use super::{EXPIRING, Fate, PURPOSE, People, Person, REALM, insist, marker, name, purpose_keys, retain};
+use super::{
+    EXPIRING, PURPOSE, People, Progress, REALM, Subject, insist, marker, name, purpose_keys, retain,
+};
 use crate::history::PEOPLE_ACCOUNTS;
+use crate::judges::person::{Deed, FIRST, Person, SECOND, Thing};
 use crate::trace;
 use crate::workload::convert::position;
 use crate::workload::dice::Dice;
@@ -48,8 +51,8 @@ impl People {
         };
         for number in 1.. {
             drop(Box::pin(consumer.catch_up(self)).await);
-            let ids = ["a", "b"].map(|side| format!("{PEOPLE_ACCOUNTS}{number}{side}"));
-            if Box::pin(story.tell(&ids, &mut consumer)).await.is_err() || Instant::now() >= until {
+            let person = Person::new(&format!("{PEOPLE_ACCOUNTS}{number}"));
+            if Box::pin(story.tell(&person, &mut consumer)).await.is_err() || Instant::now() >= until {
                 return;
             }
             sleep(Duration::from_millis(story.dice.between(100, 1_500))).await;
@@ -58,13 +61,13 @@ impl People {
 }
 
 impl Story<'_> {
-    async fn tell(&mut self, ids: &[String; 2], consumer: &mut Consumer) -> Result<(), ClientError> {
-        let [id, other] = ids;
-        Box::pin(self.create(id)).await?;
-        let mut moments = vec![Box::pin(self.create(other)).await?];
-        let mut person = &ids[..1];
+    async fn tell(&mut self, person: &Person, consumer: &mut Consumer) -> Result<(), ClientError> {
+        let [id, other] = &person.ids;
+        Box::pin(self.create(person, FIRST)).await?;
+        let mut moments = vec![Box::pin(self.create(person, SECOND)).await?];
         let is_undone = self.dice.percent(40);
-        if self.dice.percent(70) {
+        let merges = self.dice.percent(70);
+        if merges {
             // The reason is in the histories of both accounts, so it stays with the one that is
             // kept.
             let about = if is_undone { other } else { id };
@@ -77,24 +80,24 @@ impl Story<'_> {
                     merged_account: name(other)
                 }
             ));
-            person = ids;
+            self.note(id, Deed::Merged(true));
         }
         if self.dice.percent(40) {
-            self.note(person, |one| one.key_fate = Fate::Unknown);
+            self.note_pending(id, Deed::Withdrew);
             Box::pin(self.decide(id, v1::ConsentDecision::Withdrawn)).await?;
-            self.note(person, |one| one.key_fate = Fate::Removed);
+            self.note(id, Deed::Withdrew);
         }
-        if person.len() > 1 && is_undone {
+        if merges && is_undone {
             change!(self, other, undo_merge, UndoMergeRequest { name: name(other) });
-            person = &ids[..1];
+            self.note(id, Deed::Merged(false));
         }
         self.people.notes.lock().moments.extend(&moments);
         let (client, options) = (self.people.cluster.operators_client(), self.people.options());
         if self.dice.percent(60) {
-            self.note(person, |one| one.fate = Fate::Unknown);
+            self.note_pending(id, Deed::Purged);
             change!(self, id, purge_account, PurgeAccountRequest { name: name(id) });
-            self.note(person, |one| one.fate = Fate::Removed);
-            if person.len() > 1 {
+            self.note(id, Deed::Purged);
+            if merges && !is_undone {
                 self.people.notes.lock().before_a_merge = Some(moments[0]);
             }
             if self.dice.percent(50) {
@@ -108,14 +111,42 @@ impl Story<'_> {
         Ok(())
     }
 
-    fn note(&self, ids: &[String], change: impl Fn(&mut Person)) {
+    /// Notes that a request about the first account, `id`, may take effect from now on.
+    fn note_pending(&self, id: &str, deed: Deed) {
+        if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
+            subject.pending = Some(deed);
+        }
+    }
+
+    /// Notes that a request about the first account, `id`, has succeeded.
+    fn note(&self, id: &str, deed: Deed) {
+        if let Some(subject) = self.people.notes.lock().people.get_mut(id) {
+            subject.pending = None;
+            subject.person.note(FIRST, deed);
+        }
+    }
+
+    /// Notes that an account is complete. The first account must be noted before the second.
+    fn note_complete(&self, person: &Person, side: usize, key: Vec<u8>, complete_at: u64) {
         let mut notes = self.people.notes.lock();
-        let chosen = notes.people.iter_mut().filter(|(id, _)| ids.contains(id));
-        chosen.for_each(|(_, person)| change(person));
+        let entry = notes.people.entry(person.ids[FIRST].clone());
+        let subject = entry.or_insert_with(|| Subject {
+            person: person.clone(),
+            pending: None,
+            progress: Vec::new(),
+        });
+        subject.person.note(side, Deed::Activated);
+        subject.person.note(side, Deed::Added(Thing::Key(key)));
+        subject.progress.push(Progress {
+            complete_at,
+            number: None,
+            is_checked: false,
+        });
     }
 
     /// Creates an account with an item and a purpose key. Returns the log index after that.
-    async fn create(&mut self, id: &str) -> Result<u64, ClientError> {
+    async fn create(&mut self, person: &Person, side: usize) -> Result<u64, ClientError> {
+        let id = person.ids[side].as_str();
         let attribute = v1::Attribute {
             value: Some(v1::attribute::Value::StringValue("192.0.2.1".into())),
             ..Default::default()
@@ -151,15 +182,8 @@ impl Story<'_> {
         let keys = insist!(self.people, self.until, |client, options| purpose_keys(
             client, id, options
         ))?;
-        let person = Person {
-            complete_at,
-            fate: Fate::Kept,
-            key: keys.first().map(|key| key.id.clone()).unwrap_or_default(),
-            key_fate: Fate::Kept,
-            number: None,
-            is_checked: false,
-        };
-        self.people.notes.lock().people.insert(id.to_owned(), person);
+        let key = keys.first().map(|key| key.id.to_vec()).unwrap_or_default();
+        self.note_complete(person, side, key, complete_at);
         Ok(complete_at)
     }
 
