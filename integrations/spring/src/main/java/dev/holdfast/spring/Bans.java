@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.HoldfastException;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.DisabledException;
@@ -8,7 +9,8 @@ import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.UserDetails;
 
 /** Refuses a restricted or deleted account that something other than the starter has admitted. */
-record Bans(Supplier<PasswordLogins> logins, Supplier<SessionOwners> owners) {
+record Bans(
+    Supplier<PasswordLogins> logins, Supplier<SessionOwners> owners, Predicate<String> isInMemory) {
   record CheckedManager(AuthenticationManager original, Bans bans)
       implements AuthenticationManager {
     @Override
@@ -35,7 +37,7 @@ record Bans(Supplier<PasswordLogins> logins, Supplier<SessionOwners> owners) {
 
   /** A user in memory needs no cluster. */
   private boolean isRefused(Authentication login) {
-    if (!owners.get().isInMemory().test(login.getName())) {
+    if (!isInMemory.test(login.getName())) {
       return CurrentRequest.get().call(() -> isBarred(login));
     }
     try {

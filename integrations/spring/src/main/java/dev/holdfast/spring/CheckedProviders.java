@@ -62,12 +62,17 @@ final class CheckedProviders implements BeanPostProcessor {
     this.sessions = sessions;
   }
 
-  boolean isInMemory(String name) {
+  private boolean isInMemory(String name) {
     return inMemory.stream().anyMatch(users -> users.userExists(name));
   }
 
-  boolean hasPlacedUsers() {
-    return !placedInMemory.isEmpty();
+  /** A session does not show what has admitted its principal, so nothing else may give the name. */
+  boolean isOnlyInMemory(String name) {
+    return isInMemory(name) && !checks.hasOtherUsers();
+  }
+
+  boolean placesAccounts() {
+    return placesAccounts;
   }
 
   /** Records that an application with login beans has asked for the starter's provider. */
@@ -77,13 +82,11 @@ final class CheckedProviders implements BeanPostProcessor {
 
   /** Whether a request that reaches the global manager may be meant for users in memory. */
   boolean mayBeForOperators(Authentication request, boolean hasUsersBean) {
-    return OperatorsOnly.hasSeen(request)
-        || !placedInMemory.containsAll(inMemory)
-        || hasUsersBean && placesAccounts;
+    return hasUsersBean || OperatorsOnly.hasSeen(request) || !placedInMemory.containsAll(inMemory);
   }
 
   Bans bans() {
-    return new Bans(logins, owners);
+    return new Bans(logins, owners, this::isInMemory);
   }
 
   OwnChecks checks() {
@@ -96,6 +99,11 @@ final class CheckedProviders implements BeanPostProcessor {
       replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     } else if (OwnChecks.isOnlyInMemory(bean)) {
       inMemory.add((InMemoryUserDetailsManager) bean);
+    }
+    // A wrapper can stand in for a lambda, because no code asks for it by its class.
+    if (bean.getClass().isHidden()
+        && List.of(bean.getClass().getInterfaces()).equals(List.of(AuthenticationManager.class))) {
+      return bans().around((AuthenticationManager) bean);
     }
     return bean instanceof AuthenticationProvider provider ? checked(provider) : bean;
   }
@@ -111,8 +119,7 @@ final class CheckedProviders implements BeanPostProcessor {
 
   /** Follows the fields of Spring's classes, because few of its wrappers have getters. */
   private void replaceIn(Object given, Set<Object> seen) {
-    Object part =
-        OwnChecks.targetOf(given instanceof Bans.CheckedManager own ? own.original() : given);
+    Object part = OwnChecks.targetOf(given);
     if (part instanceof List<?> parts) {
       parts.stream()
           .filter(CheckedProviders::leadsToProviders)
@@ -160,6 +167,16 @@ final class CheckedProviders implements BeanPostProcessor {
           replaceIn(field.get(part), seen);
         },
         field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
+    // An application's login filter often keeps its manager in a field of its own.
+    ReflectionUtils.doWithFields(
+        part.getClass(),
+        field -> {
+          ReflectionUtils.makeAccessible(field);
+          replaceIn(field.get(part), seen);
+        },
+        field ->
+            FILTER.isInstance(part)
+                && AuthenticationManager.class.isAssignableFrom(field.getType()));
   }
 
   private void notePlacedUsers(List<AuthenticationProvider> providers, boolean isInChain) {

@@ -13,7 +13,7 @@ record CheckedTokens(AuthenticationProvider original, Bans bans) implements Auth
         : provider;
   }
 
-  private static boolean isNeeded(AuthenticationProvider target) {
+  static boolean isNeeded(AuthenticationProvider target) {
     if (OwnChecks.isDynamic(target)) {
       return true;
     }
@@ -23,9 +23,11 @@ record CheckedTokens(AuthenticationProvider original, Bans bans) implements Auth
     if (target instanceof DaoAuthenticationProvider) {
       return !OwnChecks.isOnlyInMemory(OwnChecks.usersOf(target));
     }
-    // With OAuth2, the issuer decides, and a resource server must not need the cluster.
-    return !(target instanceof AnonymousAuthenticationProvider)
-        && !target.getClass().getName().matches("org\\.springframework\\..*\\.oauth2\\..*");
+    // A resource server must not need the cluster, and other parts of OAuth2 name clients.
+    String type = target.getClass().getName();
+    return type.matches(".*\\.(OAuth2Login|OidcAuthorizationCode)AuthenticationProvider")
+        || !(target instanceof AnonymousAuthenticationProvider)
+            && !type.matches("org\\.springframework\\..*\\.oauth2\\..*");
   }
 
   @Override

@@ -37,6 +37,6 @@ public class HoldfastAutoConfiguration {
         holdfast,
         properties.session(),
         own.getIfAvailable(),
-        name -> seen != null && seen.isInMemory(name));
+        name -> seen != null && seen.isOnlyInMemory(name));
   }
 }

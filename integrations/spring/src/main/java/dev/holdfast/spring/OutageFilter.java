@@ -34,6 +34,12 @@ final class OutageFilter implements Filter {
     CurrentRequest.OF_THREAD.set(current);
     try {
       chain.doFilter(request, response);
+      // An application's handler of failed logins does that without an error page.
+      if (current.hasMetOutage()
+          && !response.isCommitted()
+          && ((HttpServletResponse) response).getStatus() == HttpServletResponse.SC_UNAUTHORIZED) {
+        refuse((HttpServletResponse) response);
+      }
     } catch (ServletException | RuntimeException failure) {
       if (response.isCommitted()
           || Stream.<Throwable>iterate(failure, Objects::nonNull, Throwable::getCause)

@@ -136,16 +136,16 @@ final class OwnChecks {
     }
   }
 
-  /** Whether the application has placed a provider of passwords, other than a plain one. */
-  boolean hasProvidersBesides(List<AuthenticationProvider> defaults) {
-    return all()
-        .filter(one -> !(one instanceof CheckedDaoProvider) && !defaults.contains(one))
-        .filter(one -> !(one instanceof OperatorsOnly))
-        .filter(one -> one.getClass() != DaoAuthenticationProvider.class)
-        .anyMatch(
-            one ->
-                one instanceof AuthenticationProvider provider
-                    && provider.supports(UsernamePasswordAuthenticationToken.class));
+  /** Whether anything but the accounts and the users in memory can name a principal. */
+  boolean hasOtherUsers() {
+    return hasServices()
+        || hasTables()
+        || all()
+            .anyMatch(
+                one ->
+                    one instanceof AuthenticationProvider provider
+                        ? CheckedTokens.isNeeded(provider)
+                        : !one.getClass().getName().startsWith("org.springframework."));
   }
 
   boolean hasServices() {
@@ -186,9 +186,12 @@ final class OwnChecks {
     return new DirectFieldAccessor(daoProvider).getPropertyValue("userDetailsService");
   }
 
-  /** The object behind any number of AOP proxies. */
+  /** The object behind any number of AOP proxies and checks of bans. */
   static Object targetOf(Object part) {
-    Object target = AopProxyUtils.getSingletonTarget(part);
+    Object target =
+        part instanceof Bans.CheckedManager checked
+            ? checked.original()
+            : AopProxyUtils.getSingletonTarget(part);
     return target == null ? part : targetOf(target);
   }
 

@@ -15,6 +15,7 @@ import org.springframework.beans.factory.support.DefaultListableBeanFactory;
 import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.ContextAnnotationAutowireCandidateResolver;
+import org.springframework.core.env.Environment;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
@@ -38,12 +39,15 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
             .flatMap(type -> ownBeans(factory, type))
             .toList();
     if (own.isEmpty()) {
+      refuseConfiguredUser(factory.getBean(Environment.class));
       return;
     }
     LOG.log(Level.INFO, "beside " + own + ", lists of beans lack " + NAME + ": ask for it by name");
     var beans = (DefaultListableBeanFactory) factory;
     beans.removeBeanDefinition(NAME);
-    beans.registerBeanDefinition(NAME, new RootBeanDefinition(Untyped.class));
+    var untyped = new RootBeanDefinition(Untyped.class);
+    untyped.setRole(RootBeanDefinition.ROLE_INFRASTRUCTURE);
+    beans.registerBeanDefinition(NAME, untyped);
     var resolver = beans.getAutowireCandidateResolver();
     if (resolver.getClass() == ContextAnnotationAutowireCandidateResolver.class) {
       var extended = new SingleInjection();
@@ -52,6 +56,16 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
       beans.setAutowireCandidateResolver(extended);
     } else {
       LOG.log(Level.WARNING, "with " + resolver + ", only @Resource and getBean find " + NAME);
+    }
+  }
+
+  /** Spring Boot drops that user in silence once there is a provider bean. */
+  private static void refuseConfiguredUser(Environment settings) {
+    if (settings.containsProperty("spring.security.user.name")
+        || settings.containsProperty("spring.security.user.password")) {
+      throw new IllegalStateException(
+          "all accounts would take the place of spring.security.user: remove these properties,"
+              + " or declare that user in an InMemoryUserDetailsManager bean");
     }
   }
 

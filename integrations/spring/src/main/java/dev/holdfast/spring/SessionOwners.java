@@ -29,7 +29,7 @@ import org.springframework.session.Session;
  * <p>A name can match an account by chance. So a match only adds checks, and never admits anybody.
  *
  * @param accounts the application's bean, or null
- * @param isInMemory whether a name is that of a user in the application's configuration
+ * @param isInMemory whether a name can only be that of a user in the application's configuration
  */
 record SessionOwners(
     Holdfast holdfast,

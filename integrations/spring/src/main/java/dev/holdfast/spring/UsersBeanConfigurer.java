@@ -110,17 +110,15 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
       accounts.checks().setGlobalTable(table);
       return List.of(new OwnUsersFirst(logins, accounts.checks(), List.of(table)));
     }
-    List<AuthenticationProvider> defaults = List.of(dao, accounts);
     // With a second service bean in the place of the accounts, Spring would give this to no chain.
     dao.setPostAuthenticationChecks(
         user -> {
-          if (beans.getBean(CheckedProviders.class).hasPlacedUsers()
-              || accounts.checks().hasProvidersBesides(defaults)) {
+          if (beans.getBean(CheckedProviders.class).placesAccounts()) {
             accounts.checks().logOnce("users in memory log in only where you add their bean");
             throw logins.refusal();
           }
           new AccountStatusUserDetailsChecker().check(user);
         });
-    return defaults;
+    return List.of(dao, accounts);
   }
 }

@@ -25,6 +25,7 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.context.annotation.ImportCandidates;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.security.authentication.event.AuthenticationSuccessEvent;
 import org.springframework.security.oauth2.client.registration.InMemoryClientRegistrationRepository;
 
 /** Gives the same events to the {@link Library} on Spring's JDBC stores and on the starter. */
@@ -89,6 +90,21 @@ class ControlTest extends WithNode {
     assertEquals("", expected.put("a class that is not listed", "status 500"));
     start(Library.OnHoldfast.class, "holdfast.endpoints=" + node.endpoint(), "holdfast.timeout=1m");
     assertEquals(expected, events(() -> holdfast.accounts().restrict("ada", "fraud")));
+  }
+
+  /** A handler of that success could issue a token, which needs no session. */
+  @Test
+  void aBannedAccountHasNoSuccessfulSocialLogin() throws Exception {
+    start(Library.OnHoldfast.class, "holdfast.endpoints=" + node.endpoint(), "holdfast.timeout=1m");
+    var successes = new AtomicInteger();
+    site.addApplicationListener(
+        event -> successes.addAndGet(event instanceof AuthenticationSuccessEvent ? 1 : 0));
+    issuer.subject = "ada";
+    issuer.audience = "library";
+    assertEquals("in", new Device().get("/oauth2/authorization/town"));
+    holdfast.accounts().restrict("ada", "fraud");
+    assertEquals("out", new Device().get("/oauth2/authorization/town"));
+    assertEquals(1, successes.get());
   }
 
   @Test

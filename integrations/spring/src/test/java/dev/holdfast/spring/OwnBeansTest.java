@@ -86,7 +86,8 @@ class OwnBeansTest extends WithNode {
     ADVISED_MANAGER_CLASS,
     SUBCLASS_OF_USERS_IN_MEMORY,
     RESOLVED_MANAGER,
-    OWN_FILTER
+    OWN_FILTER,
+    OWN_FIELD_OF_A_FILTER
   }
 
   interface Wiring {
@@ -231,8 +232,18 @@ class OwnBeansTest extends WithNode {
             (request, response, why) -> response.getWriter().print(why.getClass().getSimpleName()));
         start(chain -> chain.addFilterBefore(filter, UsernamePasswordAuthenticationFilter.class));
       }
-      case OWN_FILTER -> {
-        var filter = new UsernamePasswordAuthenticationFilter(new ProviderManager(dao));
+      case OWN_FILTER, OWN_FIELD_OF_A_FILTER -> {
+        var filter =
+            setup == Setup.OWN_FILTER
+                ? new UsernamePasswordAuthenticationFilter(new ProviderManager(dao))
+                : new UsernamePasswordAuthenticationFilter() {
+                  private final AuthenticationManager own = new ProviderManager(dao);
+
+                  @Override
+                  protected AuthenticationManager getAuthenticationManager() {
+                    return own;
+                  }
+                };
         filter.setAuthenticationSuccessHandler(
             (request, response, login) -> response.getWriter().print(IN));
         filter.setAuthenticationFailureHandler(
@@ -322,7 +333,7 @@ class OwnBeansTest extends WithNode {
 
   @ParameterizedTest
   @CsvSource({
-    "operators, nothing, root, ada",
+    "operators, nothing, root, root",
     "operators, accounts, root, ada",
     "operators+accounts, accounts, root+ada, ada",
     "operators, operators, root, root",
@@ -359,6 +370,17 @@ class OwnBeansTest extends WithNode {
     start(chain -> {}, operators, new ProviderManager(new DaoAuthenticationProvider(operators)));
     assertEquals(IN, post("root", "own"));
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aBanEndsTheSessionOfAUserWithAnOperatorsName() throws Exception {
+    String ada = "ada@example.com";
+    var office = new Office(giving("operators", new InMemoryUserDetailsManager(user(ada, "!"))));
+    start(chain -> {}, table(user(ada, BCRYPT)), office);
+    assertEquals(IN, post(ada, PASSWORD));
+    assertEquals(1, sessions().findByPrincipalName(ada).size());
+    holdfast.accounts().restrict("ada", "fraud");
+    assertEquals(0, sessions().findByPrincipalName(ada).size());
   }
 
   private static Wiring giving(String kinds, UserDetailsService operators) {

@@ -295,6 +295,26 @@ class ProviderOnRequestTest extends WithNode {
   }
 
   @Test
+  void aUserInThePropertiesFailsTheStart() {
+    application()
+        .withPropertyValues("spring.security.user.name=ops")
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("security.user"));
+  }
+
+  @Test
+  void aBanReachesALambdaThatIsCalledDirectly() {
+    application()
+        .withBean(AuthenticationManager.class, () -> request -> request)
+        .run(
+            context -> {
+              var manager = context.getBean(AuthenticationManager.class);
+              assertEquals("ada@example.com", manager.authenticate(request("ada", "")).getName());
+              holdfast.accounts().restrict("ada", "fraud");
+              assertThrows(DisabledException.class, () -> manager.authenticate(request("ada", "")));
+            });
+  }
+
+  @Test
   void aBanReachesAnyProvider() {
     var dao = new DaoAuthenticationProvider(name -> new User(name, BCRYPT, List.of()));
     application()
