@@ -485,3 +485,19 @@ async fn a_spared_revocation_hides_no_used_code() {
         ["dan codes_used recovery_codes"]
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_merge_into_a_newer_account_revokes_nothing() {
+    let old = Old::start().await;
+    old.run(&["account create --id older"]).await;
+    old.add("older", "totp", TOTP).await;
+    let moment = old.moment().await;
+    old.run(&[
+        "account create --id newer",
+        "account merge newer older --reason same",
+    ])
+    .await;
+    old.moment().await;
+    let new = old.restore(&format!(" --to-index {moment}")).await;
+    assert_eq!(new.named(), [""; 0]);
+}

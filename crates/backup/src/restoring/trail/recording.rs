@@ -151,8 +151,10 @@ impl Trail {
         touched: &Touched,
     ) -> Result<(), EngineError> {
         let is_changed = |field| touched.changing(field).next().is_some();
-        let row = touched.account.clone();
-        let Some(row) = row.filter(|_| is_changed("restrictions") || is_changed("merged_into")) else {
+        // Without a survivor that was created later, all that it took over would count as revoked.
+        let is_new_survivor = touched.has_merge() && self.account(None, realm, id)?.is_none();
+        let is_needed = is_new_survivor || is_changed("restrictions") || is_changed("merged_into");
+        let Some(row) = touched.account.clone().filter(|_| is_needed) else {
             return Ok(());
         };
         let before = self.account(None, realm, id)?;

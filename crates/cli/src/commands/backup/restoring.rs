@@ -71,8 +71,9 @@ pub(crate) struct Restoring {
     /// such lines.
     #[arg(long, value_name = "FILE", requires = "reason")]
     spare_file: Option<PathBuf>,
-    /// Do not repeat the deletions, restrictions and changes of credentials that only this actor
-    /// has made. May be repeated.
+    /// Do not repeat the deletions, restrictions, merges and changes of credentials that only this
+    /// actor has made. An account that it merged then escapes the bans and the purge of its
+    /// survivor. May be repeated.
     #[arg(long, value_name = "ID", value_parser = not_empty, requires = "reason")]
     spare_by_actor: Vec<String>,
     /// Do not repeat the lines of this plan that you have marked with `spare`.
