@@ -4,6 +4,7 @@ import dev.holdfast.HoldfastException;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.AuthenticationManagerResolver;
 import org.springframework.security.authentication.DisabledException;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.UserDetails;
@@ -11,8 +12,21 @@ import org.springframework.security.core.userdetails.UserDetails;
 /** Refuses a restricted or deleted account that something other than the starter has admitted. */
 record Bans(
     Supplier<PasswordLogins> logins, Supplier<SessionOwners> owners, Predicate<String> isInMemory) {
+  /** Stands in the place of an object of the application. */
+  interface Wrapper {
+    Object original();
+  }
+
+  record CheckedResolver<C>(AuthenticationManagerResolver<C> original, Bans bans)
+      implements AuthenticationManagerResolver<C>, Wrapper {
+    @Override
+    public AuthenticationManager resolve(C request) {
+      return bans.around(original.resolve(request));
+    }
+  }
+
   record CheckedManager(AuthenticationManager original, Bans bans)
-      implements AuthenticationManager {
+      implements AuthenticationManager, Wrapper {
     @Override
     public Authentication authenticate(Authentication request) {
       return bans.check(original.authenticate(request));

@@ -7,6 +7,7 @@ import dev.holdfast.v1.AccountState;
 import jakarta.servlet.http.Cookie;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
+import java.lang.System.Logger.Level;
 import java.lang.reflect.Method;
 import java.net.HttpCookie;
 import java.time.Duration;
@@ -16,7 +17,10 @@ import java.util.function.Supplier;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
+import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.core.userdetails.UsernameNotFoundException;
 import org.springframework.security.web.authentication.RememberMeServices;
 import org.springframework.security.web.authentication.rememberme.AbstractRememberMeServices;
 import org.springframework.security.web.authentication.rememberme.InvalidCookieException;
@@ -37,6 +41,8 @@ record CheckedCookies(
     Supplier<HoldfastSessionRepository> sessions,
     Supplier<SessionOwners> owners)
     implements RememberMeServices {
+  private static final System.Logger LOG = System.getLogger(CheckedCookies.class.getName());
+
   static Object ifNeeded(
       Object services,
       Supplier<HoldfastSessionRepository> sessions,
@@ -53,6 +59,13 @@ record CheckedCookies(
   @Override
   public void loginSuccess(
       HttpServletRequest request, HttpServletResponse response, Authentication login) {
+    if (login.getPrincipal() instanceof HoldfastUser user && isAsked(request) && !isKnown(user)) {
+      LOG.log(
+          Level.WARNING,
+          "a login is not remembered, because the UserDetailsService of \"remember me\" lacks"
+              + " the account's ID, or gives it further authorities");
+      return;
+    }
     List<String> before = List.copyOf(response.getHeaders("Set-Cookie"));
     original.loginSuccess(request, response, login);
     newCookie(response, before)
@@ -91,6 +104,27 @@ record CheckedCookies(
   @Override
   public void loginFail(HttpServletRequest request, HttpServletResponse response) {
     original.loginFail(request, response);
+  }
+
+  private boolean isAsked(HttpServletRequest request) {
+    Method asks =
+        ReflectionUtils.findMethod(
+            original.getClass(), "rememberMeRequested", HttpServletRequest.class, String.class);
+    ReflectionUtils.makeAccessible(asks);
+    String parameter = ((AbstractRememberMeServices) original).getParameter();
+    return (Boolean) ReflectionUtils.invokeMethod(asks, original, request, parameter);
+  }
+
+  /** Spring takes the only service bean for the cookie, which may be that of the operators. */
+  private boolean isKnown(HoldfastUser user) {
+    var users = (UserDetailsService) OwnChecks.usersOf(original);
+    try {
+      var remembered = users.loadUserByUsername(user.getUsername()).getAuthorities();
+      return AuthorityUtils.authorityListToSet(user.getAuthorities())
+          .containsAll(AuthorityUtils.authorityListToSet(remembered));
+    } catch (UsernameNotFoundException unknown) {
+      return false;
+    }
   }
 
   private boolean isLatestOfSeries(String cookie) {

@@ -1,6 +1,8 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.spring.OwnChecks.Admits;
+import java.lang.reflect.Field;
+import java.lang.reflect.Modifier;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
@@ -49,14 +51,17 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
   private final Set<Object> placedInMemory = new CopyOnWriteArraySet<>();
   private final OwnChecks checks;
+  private final SeparateChains chains;
   private volatile boolean placesAccounts;
 
   CheckedProviders(
       OwnChecks checks,
+      SeparateChains chains,
       Supplier<PasswordLogins> logins,
       Supplier<SessionOwners> owners,
       Supplier<HoldfastSessionRepository> sessions) {
     this.checks = checks;
+    this.chains = chains;
     this.owners = owners;
     this.logins = logins;
     this.sessions = sessions;
@@ -89,14 +94,27 @@ final class CheckedProviders implements BeanPostProcessor {
     return new Bans(logins, owners, this::isInMemory);
   }
 
+  SeparateChains chains() {
+    return chains;
+  }
+
+  /** Adds the checks to all that this leads to, and returns the filters and managers on the way. */
+  Set<Object> visit(Object start) {
+    Set<Object> seen = Collections.newSetFromMap(new IdentityHashMap<>());
+    replaceIn(start, seen);
+    return seen;
+  }
+
   OwnChecks checks() {
     return checks;
   }
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (leadsToProviders(bean)) {
-      replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
+    if (bean instanceof SecurityFilterChain) {
+      chains.add(visit(bean));
+    } else if (leadsToProviders(bean)) {
+      visit(bean);
     } else if (OwnChecks.isOnlyInMemory(bean)) {
       inMemory.add((InMemoryUserDetailsManager) bean);
     }
@@ -156,27 +174,38 @@ final class CheckedProviders implements BeanPostProcessor {
         part.getClass(),
         field -> {
           ReflectionUtils.makeAccessible(field);
-          if (field.getType() == RememberMeServices.class) {
-            field.set(part, CheckedCookies.ifNeeded(field.get(part), sessions, owners));
-          }
-          if (field.getType() == AuthenticationManager.class
-              && bans().around((AuthenticationManager) field.get(part))
-                  instanceof Bans.CheckedManager checked) {
+          Object value = field.get(part);
+          Object checked = withChecks(field, value);
+          if (checked != value && isWritable(field)) {
             field.set(part, checked);
           }
-          replaceIn(field.get(part), seen);
+          replaceIn(value, seen);
         },
-        field -> field.getDeclaringClass().getName().startsWith("org.springframework."));
-    // An application's login filter often keeps its manager in a field of its own.
-    ReflectionUtils.doWithFields(
-        part.getClass(),
-        field -> {
-          ReflectionUtils.makeAccessible(field);
-          replaceIn(field.get(part), seen);
-        },
+        // An application's login filter often keeps its manager in a field of its own.
         field ->
-            FILTER.isInstance(part)
-                && AuthenticationManager.class.isAssignableFrom(field.getType()));
+            field.getDeclaringClass().getName().startsWith("org.springframework.")
+                || FILTER.isInstance(part)
+                    && AuthenticationManager.class.isAssignableFrom(field.getType()));
+  }
+
+  private Object withChecks(Field field, Object value) {
+    if (field.getType() == RememberMeServices.class) {
+      return CheckedCookies.ifNeeded(value, sessions, owners);
+    }
+    if (field.getType() == AuthenticationManager.class) {
+      return bans().around((AuthenticationManager) value);
+    }
+    // This filter keeps its manager in a lambda.
+    return value instanceof AuthenticationManagerResolver<?> resolver
+            && !(value instanceof Bans.CheckedResolver)
+            && field.getDeclaringClass().getName().endsWith(".AuthenticationFilter")
+        ? new Bans.CheckedResolver<>(resolver, bans())
+        : value;
+  }
+
+  private static boolean isWritable(Field field) {
+    Class<?> owner = field.getDeclaringClass();
+    return !owner.isHidden() && !owner.isRecord() && !Modifier.isStatic(field.getModifiers());
   }
 
   private void notePlacedUsers(List<AuthenticationProvider> providers, boolean isInChain) {

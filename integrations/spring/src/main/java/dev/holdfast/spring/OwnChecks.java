@@ -189,7 +189,7 @@ final class OwnChecks {
   /** The object behind any number of AOP proxies and checks of bans. */
   static Object targetOf(Object part) {
     Object target =
-        part instanceof Bans.CheckedManager checked
+        part instanceof Bans.Wrapper checked
             ? checked.original()
             : AopProxyUtils.getSingletonTarget(part);
     return target == null ? part : targetOf(target);

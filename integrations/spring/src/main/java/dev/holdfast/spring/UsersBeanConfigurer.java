@@ -68,7 +68,12 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
           return Admits.TYPED_NAMES;
         };
     var accounts = new OwnUsersFirst(logins, all.checks(), List.of(), rule, List.of());
+    all.chains().setGlobal(() -> all.visit(global.getObject()));
+    if (own.size() <= 1 && users.size() != 1) {
+      all.chains().inherit(namesOf(AuthenticationManager.class));
+    }
     if (own.size() == 1) {
+      all.chains().inherit(own);
       var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
       // Without a service, a manager bean may combine this provider with the starter's.
       boolean isAlone = users.size() == 1 || namesOf(AuthenticationManager.class).isEmpty();
@@ -108,6 +113,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         .ifUnique(dao::setCompromisedPasswordChecker);
     if (beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table) {
       accounts.checks().setGlobalTable(table);
+      beans.getBean(CheckedProviders.class).chains().inherit(namesOf(UserDetailsService.class));
       return List.of(new OwnUsersFirst(logins, accounts.checks(), List.of(table)));
     }
     // With a second service bean in the place of the accounts, Spring would give this to no chain.

@@ -1,5 +1,6 @@
 package dev.holdfast.spring;
 
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
@@ -381,6 +382,34 @@ class OwnBeansTest extends WithNode {
     assertEquals(1, sessions().findByPrincipalName(ada).size());
     holdfast.accounts().restrict("ada", "fraud");
     assertEquals(0, sessions().findByPrincipalName(ada).size());
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {true, false})
+  void theChainForAccountsInheritsNoBeanOfTheStaff(boolean isManager) throws Exception {
+    otherAccounts = true;
+    var staff = table(user("root", "{noop}own"));
+    var manager = new ProviderManager(new DaoAuthenticationProvider(staff));
+    Wiring wiring =
+        isManager ? chain -> chain.authenticationManager(manager) : giving("operators", staff);
+    Object[] beans = {isManager ? manager : staff, new Office(wiring)};
+    assertThatThrownBy(() -> start(OwnBeansTest::addStarter, beans))
+        .hasMessageContaining("which is for another chain");
+    start(chain -> chain.authenticationManager(new ProviderManager(starterOf(chain))), beans);
+    assertEquals(WRONG, post("root", "own"));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void noAccountIsRememberedAsAnOperator() throws Exception {
+    person("bob", BCRYPT);
+    var ada = User.withUsername("ada").password("{noop}own").roles("ADMIN").build();
+    start(
+        chain -> addStarter(chain.rememberMe(me -> me.alwaysRemember(true))),
+        new InMemoryUserDetailsManager(ada));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+    assertEquals(IN, post("bob@example.com", PASSWORD));
+    assertEquals(null, rememberMe);
   }
 
   private static Wiring giving(String kinds, UserDetailsService operators) {

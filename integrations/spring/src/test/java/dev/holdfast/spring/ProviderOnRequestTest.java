@@ -34,6 +34,7 @@ import org.springframework.security.core.Authentication;
 import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+import org.springframework.security.web.authentication.AuthenticationFilter;
 import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationProvider;
 import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationToken;
 
@@ -310,6 +311,19 @@ class ProviderOnRequestTest extends WithNode {
               var manager = context.getBean(AuthenticationManager.class);
               assertEquals("ada@example.com", manager.authenticate(request("ada", "")).getName());
               holdfast.accounts().restrict("ada", "fraud");
+              assertThrows(DisabledException.class, () -> manager.authenticate(request("ada", "")));
+            });
+  }
+
+  @Test
+  void aBanReachesAnOwnManagerInSpringsGeneralFilter() {
+    var filter = new AuthenticationFilter((AuthenticationManager) login -> login, call -> null);
+    holdfast.accounts().restrict("ada", "fraud");
+    application()
+        .withBean(AuthenticationFilter.class, () -> filter)
+        .run(
+            context -> {
+              var manager = filter.getAuthenticationManagerResolver().resolve(null);
               assertThrows(DisabledException.class, () -> manager.authenticate(request("ada", "")));
             });
   }
