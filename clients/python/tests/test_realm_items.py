@@ -3,6 +3,7 @@
 import asyncio
 from datetime import timedelta
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
@@ -118,3 +119,33 @@ def test_takes_need_their_conditions_and_keep_their_order(holdfast: Client) -> N
     holdfast.accounts.restrict("ada", "fraud")
     with pytest.raises(HoldfastError, match="STATE_FORBIDS"):
         holdfast.transaction().require_active("ada").put(*A, 1).commit()
+
+
+def test_the_items_of_a_new_account_are_absent(holdfast: Client) -> None:
+    def put(id: str) -> Transaction:
+        return holdfast.transaction().put(id, "things", "t", 1, if_absent=True)
+
+    def create() -> Transaction:
+        return holdfast.transaction().create_account(id="eve")
+
+    with pytest.raises(HoldfastError, match="ITEM_EXISTS"):
+        put("ada").create_account().commit()
+    for steps in (create().require_exists("eve", "things", "t"), create().require_active("eve")):
+        with pytest.raises(HoldfastError, match="only with"):
+            steps.commit()
+    for steps in (
+        put(NEW_ACCOUNT).create_account(),
+        put("bob").create_account(id="bob"),
+        create().put("eve", "things", "t", 1, if_absent=True),
+    ):
+        created = steps.commit().created
+        assert created and holdfast.items.get(created.id, "things", "t")
+
+
+def test_an_account_id_must_be_a_string(holdfast: Client) -> None:
+    ids: list[Any] = [uuid4(), 7, None]
+    for id in ids:
+        with pytest.raises(TypeError, match="account ID must be a string"):
+            holdfast.accounts.get(id)
+        with pytest.raises(TypeError, match="account ID must be a string"):
+            holdfast.items.put(id, "things", "t", 1)

@@ -133,9 +133,12 @@ export class Client {
 
   /** The name of an account, a collection or an item, for requests. */
   name(accountId: string, collection?: string, key?: string): string {
+    const id: unknown = accountId;
+    const isText = typeof id === "string" || id instanceof String || Buffer.isBuffer(id);
+    check(isText, "an account ID must be a string");
     // Such a part could turn the name into that of something else.
     if (accountId.includes("/")) throw invalid("account_id", "must not contain a slash");
-    if (collection?.includes("/")) throw invalid("collection", "must not contain a slash");
+    if (String(collection).includes("/")) throw invalid("collection", "must not contain a slash");
     const account = `${this.realm}/accounts/${accountId}`;
     const parent = collection === undefined ? account : `${account}/collections/${collection}`;
     return key === undefined ? parent : `${parent}/items/${keyOf(key)}`;

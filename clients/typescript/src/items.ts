@@ -11,12 +11,14 @@ import { againAfter, type RoundOptions } from "./rounds.js";
 import { hideInJson } from "./secrets.js";
 import {
   contentOf,
+  counterOptionsOf,
   type Expiry,
   expiryOf,
   type Item,
   itemOf,
   keyOf,
   type OwnedItem,
+  optionsOf,
   ttlOf,
 } from "./values.js";
 
@@ -75,14 +77,9 @@ export class Items {
     collection: string,
     key: string,
     value: unknown,
-    {
-      ttlMs,
-      expireTime,
-      etag,
-      ifAbsent,
-      ...options
-    }: Conditional & Expiry & { ifAbsent?: boolean } = {},
+    given: Conditional & Expiry & { ifAbsent?: boolean } = {},
   ): Promise<string> {
+    const { ttlMs, expireTime, etag, ifAbsent, ...options } = optionsOf(given);
     const write = this.#client.transaction();
     write.put(accountId, collection, key, value, { ttlMs, expireTime, etag, ifAbsent });
     return (await write.commit(options)).itemEtags.get(accountId) ?? "";
@@ -97,8 +94,9 @@ export class Items {
     collection: string,
     key: string,
     value: unknown,
-    { ttlMs, expireTime, etag, ...options }: Conditional & Expiry = {},
+    given: Conditional & Expiry = {},
   ): Promise<string | undefined> {
+    const { ttlMs, expireTime, etag, ...options } = optionsOf(given);
     const name = this.#client.name(accountId, collection, key);
     const expiry = expiryOf({ ttlMs, expireTime });
     const request = { name, value: contentOf(value), etag: checked(etag), ...expiry };
@@ -213,14 +211,9 @@ export class Items {
     collection: string,
     key: string,
     delta = 1n,
-    {
-      ttlMs,
-      expireTime,
-      minimum,
-      maximum,
-      ...options
-    }: Options & Expiry & { minimum?: bigint; maximum?: bigint } = {},
+    given: Options & Expiry & { minimum?: bigint; maximum?: bigint } = {},
   ): Promise<bigint> {
+    const { ttlMs, expireTime, minimum, maximum, ...options } = counterOptionsOf(given);
     const isBounded = minimum !== undefined || maximum !== undefined;
     const request = {
       name: this.#client.name(accountId, collection, key),

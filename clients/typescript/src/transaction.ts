@@ -12,11 +12,13 @@ import {
   type Account,
   accountOf,
   contentOf,
+  counterOptionsOf,
   type Expiry,
   expiryOf,
   type Item,
   itemOf,
   keyOf,
+  optionsOf,
 } from "./values.js";
 
 type Change = MessageInitShape<typeof v1.ItemWriteSchema>["change"];
@@ -59,8 +61,9 @@ export class Transaction {
     collection: string,
     key: string,
     value: unknown,
-    { ifAbsent, ...terms }: Terms & { ifAbsent?: boolean } = {},
+    given: Terms & { ifAbsent?: boolean } = {},
   ): this {
+    const { ifAbsent, ...terms } = optionsOf(given);
     this.#write([accountId, collection, key], contentOf(value), terms);
     return ifAbsent ? this.requireAbsent(accountId, collection, key) : this;
   }
@@ -86,8 +89,8 @@ export class Transaction {
   }
 
   /** The transaction fails if the item is gone. Its result has the item in `taken`. */
-  take(accountId: string, collection: string, key: string): this {
-    this.#write([accountId, collection, key], { case: "take", value: true }, {});
+  take(accountId: string, collection: string, key: string, terms: { etag?: string } = {}): this {
+    this.#write([accountId, collection, key], { case: "take", value: true }, terms);
     this.#takenFrom.push(accountId);
     return this;
   }
@@ -98,8 +101,9 @@ export class Transaction {
     collection: string,
     key: string,
     delta = 1n,
-    { minimum, maximum, ...expiry }: Expiry & { minimum?: bigint; maximum?: bigint } = {},
+    given: Expiry & { minimum?: bigint; maximum?: bigint } = {},
   ): this {
+    const { minimum, maximum, ...expiry } = counterOptionsOf(given);
     const change: Change = { case: "increment", value: { delta, minimum, maximum } };
     this.#write([accountId, collection, key], change, expiry);
     this.#incremented.push(accountId);
@@ -152,13 +156,16 @@ export class Transaction {
   }
 
   /**
-   * Other steps can write its items, without conditions. They name it by `id`, or else by
-   * NEW_ACCOUNT.
+   * Other steps can write its items, with no condition except absence. They name it by `id`, or
+   * else by NEW_ACCOUNT.
    */
   createAccount(fields: NewAccount): this {
     check(!this.#creates, "a transaction can create only one account");
+    check(fields && typeof fields === "object", "the fields of an account must be an object");
     const newAccount = create(v1.NewAccountSchema, creationOf(fields));
-    Object.assign(this.#part(fields.id || NEW_ACCOUNT), { name: "", newAccount });
+    const { id, email, phone, username, external, displayName, attributes, ...rest } = fields;
+    check(Object.keys(rest).length === 0, `this step has no option ${Object.keys(rest)}`);
+    Object.assign(this.#part(id || NEW_ACCOUNT), { name: "", newAccount });
     this.#creates = true;
     return this;
   }
@@ -168,6 +175,12 @@ export class Transaction {
     this.#refuseIfSent();
     this.#wasSent = true;
     const parts = [...this.#parts.values()];
+    for (const part of parts.filter((one) => one.newAccount)) {
+      // A new account has no items, and a node refuses conditions for it.
+      part.conditions = part.conditions.filter(
+        ({ expected }) => expected.case !== "exists" || expected.value,
+      );
+    }
     // Release 0.3.0 knows only the form for one account.
     const request =
       parts.length === 1 && !this.#creates
@@ -215,7 +228,8 @@ export class Transaction {
     return this;
   }
 
-  #write(at: At, change: Change, { etag, ttlMs, expireTime, ...rest }: Terms): this {
+  #write(at: At, change: Change, terms: Terms): this {
+    const { etag, ttlMs, expireTime, ...rest } = optionsOf(terms);
     // A misspelled condition or bound would be none.
     check(Object.keys(rest).length === 0, `this step has no option ${Object.keys(rest)}`);
     const [accountId, collection, key] = at;

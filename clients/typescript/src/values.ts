@@ -155,6 +155,20 @@ export function keyOf(key: unknown): string {
   return key;
 }
 
+/** Refuses an expiry in place of the options. A falsy value may come from `ttlMs && { ttlMs }`. */
+export function optionsOf<T extends object>(given: T): T {
+  const isObject = typeof given === "object" && !types.isDate(given);
+  check(isObject || !given, "the options must be an object, such as { ttlMs: 1000 }");
+  return given;
+}
+
+/** Like `optionsOf`, for a counter. There, a zero is likely meant as a bound. */
+export function counterOptionsOf<T extends object>(given: T): T {
+  const isNumber = typeof given === "number" || typeof given === "bigint";
+  check(!isNumber, "the options must be an object, such as { minimum: 0n }");
+  return optionsOf(given);
+}
+
 /** How an item holds this value. */
 export function contentOf(value: unknown) {
   if (types.isAnyArrayBuffer(value)) return { case: "data", value: new Uint8Array(value) } as const;

@@ -350,3 +350,57 @@ test("takes need their conditions, and keep their order", async (t) => {
     ["things", "codes", "sessions"],
   );
 });
+
+test("the items of a new account are absent", async (t) => {
+  const client = await start(t);
+  await client.items.put(...a, 1);
+  /** @param {string} id */
+  const put = (id, steps = client.transaction()) =>
+    steps.put(id, "things", "n", 1, { ifAbsent: true });
+  const create = () => client.transaction().createAccount({ id: "eve" });
+  await assert.rejects(put("ada", create()).commit(), /ITEM_EXISTS/);
+  await assert.rejects(put("ada").createAccount({ id: "ada" }).commit(), /AlreadyExists/);
+  await assert.rejects(create().requireExists("eve", "things", "n").commit(), /only with/);
+  for (const steps of [
+    put(NEW_ACCOUNT).createAccount({}),
+    put("cyd").createAccount({ id: "cyd" }),
+    put("eve", create()),
+  ]) {
+    const { created } = await steps.commit();
+    assert.ok(created && (await client.items.get(created.id, "things", "n")));
+  }
+});
+
+test("a take in a transaction needs its etag", async (t) => {
+  const client = await start(t);
+  const old = await client.items.put(...a, 1);
+  const etag = await client.items.put(...a, 2);
+  const late = client.transaction().take(...a, { etag: old });
+  await assert.rejects(late.commit(), /ETAG_MISMATCH/);
+  const current = client.transaction().take(...a, { etag });
+  assert.equal((await current.commit()).taken[0]?.value, 2);
+});
+
+test("wrong arguments from plain JavaScript are refused", async (t) => {
+  /** @type {any} */
+  const client = await start(t);
+  const refused = /TypeError: the options must be an object/;
+  for (const target of [client.items, client.transaction()]) {
+    for (const wrong of [1000, true, new Date()]) {
+      for (const write of ["put", "replace", "increment"]) {
+        await assert.rejects(async () => target[write](...a, 1n, wrong), refused);
+      }
+    }
+    for (const zero of [0, 0n]) {
+      await assert.rejects(async () => target.increment(...a, -50n, zero), refused);
+    }
+    for (const none of [false, "", 0]) await target.put(...a, 1, none);
+  }
+  assert.throws(() => client.transaction().createAccount({ emial: "a@b.org" }), /no option emial/);
+  assert.throws(() => client.transaction().createAccount(7), /must be an object/);
+  for (const id of [7, undefined, ["ada/collections/things/items/n"]]) {
+    await assert.rejects(client.items.get(id, "things", "n"), /account ID must be a string/);
+  }
+  await assert.rejects(client.items.get("ada", ["things/items/n"], "n"), /slash/);
+  assert.equal((await client.accounts.get(Buffer.from("ada"))).id, "ada");
+});

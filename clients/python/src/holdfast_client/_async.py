@@ -100,6 +100,8 @@ class AsyncClient:
 
     def name(self, account_id: str, collection: str | None = None, key: str | None = None) -> str:
         """The name of an account, a collection or an item, for requests."""
+        if not isinstance(account_id, str):
+            raise TypeError(f"an account ID must be a string, not {type(account_id).__name__}")
         # Such a part could turn the name into that of something else.
         for field, part in (("account_id", account_id), ("collection", collection or "")):
             if "/" in part:

@@ -160,8 +160,8 @@ class Steps:
         display_name: str = "",
         attributes: Mapping[str, Value] | None = None,
     ) -> Self:
-        """Other steps can write its items, without conditions. They name it by `id`, or else by
-        NEW_ACCOUNT."""
+        """Other steps can write its items, with no condition except absence. They name it by `id`,
+        or else by NEW_ACCOUNT."""
         if self._creates:
             raise ValueError("a transaction can create only one account")
         account = new_account(email, phone, username, external, display_name, attributes)
@@ -201,6 +201,12 @@ class Steps:
         self._refuse_if_sent()
         self._was_sent = True
         parts = list(self._parts.values())
+        for part in parts:
+            if part.HasField("new_account"):
+                # A new account has no items, and a node refuses conditions for it.
+                kept = [one for one in part.conditions if one.exists or not one.HasField("exists")]
+                part.ClearField("conditions")
+                part.conditions.extend(kept)
         if len(parts) == 1 and not self._creates:
             # Release 0.3.0 knows only this form.
             request = v1.TransactRequest(**_fields(parts[0]))

@@ -204,7 +204,7 @@ public final class Transaction {
     return createAccount("", fields);
   }
 
-  /** Creates an account with this ID. Other steps can write its items, without conditions. */
+  /** Creates an account with this ID. Its items can be written with no condition except absence. */
   public Transaction createAccount(String id, Consumer<Draft> fields) {
     if (!created.isEmpty()) {
       throw new IllegalArgumentException("a transaction creates only one account");
@@ -295,10 +295,15 @@ public final class Transaction {
       throw new IllegalArgumentException(
           "a transaction with several accounts or the realm's items cannot change identifiers");
     }
+    var conditions = new ArrayList<>(alone.getConditionsList());
+    if (created.containsKey(id)) {
+      // A new account has no items, and a node refuses conditions for it.
+      conditions.removeIf(condition -> condition.hasExists() && !condition.getExists());
+    }
     var part =
         TransactionPart.newBuilder()
             .setName(alone.getName())
-            .addAllConditions(alone.getConditionsList())
+            .addAllConditions(conditions)
             .addAllWrites(alone.getWritesList())
             .setAccountEtag(alone.getAccountEtag())
             .putAllSetAttributes(alone.getSetAttributesMap())

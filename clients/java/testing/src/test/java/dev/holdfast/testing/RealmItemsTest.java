@@ -99,6 +99,29 @@ class RealmItemsTest {
     assertEquals(alone.commit().itemEtags().get("cy"), things.get("cy", "t").orElseThrow().etag());
   }
 
+  private Transaction putIfAbsent(String id) {
+    return holdfast.transaction().put(things.ifAbsent(), id, "t", "1");
+  }
+
+  private Transaction create(String id) {
+    return holdfast.transaction().createAccount(id, draft -> {});
+  }
+
+  @Test
+  void theItemsOfANewAccountAreAbsent() {
+    assertReason("ITEM_EXISTS", putIfAbsent("ada").createAccount(draft -> {})::commit);
+    assertReason("INVALID_FIELD", create("eve").requireExists(things, "eve", "t")::commit);
+    assertReason("INVALID_FIELD", create("eve").requireActive("eve")::commit);
+    for (Transaction steps :
+        List.of(
+            putIfAbsent(NEW_ACCOUNT).createAccount(draft -> {}),
+            putIfAbsent("bob").createAccount("bob", draft -> {}),
+            create("eve").put(things.ifAbsent(), "eve", "t", "1"))) {
+      String id = steps.commitReturning().created().orElseThrow().getAccountId();
+      assertTrue(things.get(id, "t").isPresent());
+    }
+  }
+
   private Transaction redeem(String expected) {
     return holdfast
         .transaction()
