@@ -51,17 +51,15 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
   private final Set<Object> placedInMemory = new CopyOnWriteArraySet<>();
   private final OwnChecks checks;
-  private final SeparateChains chains;
   private volatile boolean placesAccounts;
+  private volatile List<String> sharedUnasked = List.of();
 
   CheckedProviders(
       OwnChecks checks,
-      SeparateChains chains,
       Supplier<PasswordLogins> logins,
       Supplier<SessionOwners> owners,
       Supplier<HoldfastSessionRepository> sessions) {
     this.checks = checks;
-    this.chains = chains;
     this.owners = owners;
     this.logins = logins;
     this.sessions = sessions;
@@ -83,6 +81,23 @@ final class CheckedProviders implements BeanPostProcessor {
   /** Records that an application with login beans has asked for the starter's provider. */
   void notePlacedAccounts() {
     placesAccounts = true;
+    refuseSharingUnasked();
+  }
+
+  /** Records the beans that every chain gets, although no property says so. */
+  void noteSharedUnasked(List<String> beans) {
+    sharedUnasked = beans;
+    refuseSharingUnasked();
+  }
+
+  /** Once the accounts have replaced the customers' bean, the only one left may be the staff's. */
+  private void refuseSharingUnasked() {
+    if (placesAccounts && !sharedUnasked.isEmpty()) {
+      throw new IllegalStateException(
+          "Spring would let the users of %s log in to every filter chain:".formatted(sharedUnasked)
+              + " set holdfast.security.share-users to true if they should, or to false if each"
+              + " chain has only the users that you add to it");
+    }
   }
 
   /** Whether a request that reaches the global manager may be meant for users in memory. */
@@ -94,27 +109,14 @@ final class CheckedProviders implements BeanPostProcessor {
     return new Bans(logins, owners, this::isInMemory);
   }
 
-  SeparateChains chains() {
-    return chains;
-  }
-
-  /** Adds the checks to all that this leads to, and returns the filters and managers on the way. */
-  Set<Object> visit(Object start) {
-    Set<Object> seen = Collections.newSetFromMap(new IdentityHashMap<>());
-    replaceIn(start, seen);
-    return seen;
-  }
-
   OwnChecks checks() {
     return checks;
   }
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof SecurityFilterChain) {
-      chains.add(visit(bean));
-    } else if (leadsToProviders(bean)) {
-      visit(bean);
+    if (leadsToProviders(bean)) {
+      replaceIn(bean, Collections.newSetFromMap(new IdentityHashMap<>()));
     } else if (OwnChecks.isOnlyInMemory(bean)) {
       inMemory.add((InMemoryUserDetailsManager) bean);
     }

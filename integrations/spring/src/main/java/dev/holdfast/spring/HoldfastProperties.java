@@ -104,19 +104,22 @@ public record HoldfastProperties(
    * @param ownPasswords whether the application's own hash logs in an account without credentials
    * @param otherAccounts Whether a manager that was given the starter's provider admits accounts
    *     that the application's own checks lack or refuse.
+   * @param shareUsers Whether every filter chain gets the application's only service, provider or
+   *     manager bean. If this is not set, the start fails where that is in doubt.
    */
   public record Security(
       @DefaultValue("true") boolean enabled,
       @DefaultValue("300ms") Duration failureTime,
       @DefaultValue("false") boolean ownPasswords,
-      @DefaultValue("false") boolean otherAccounts) {
+      @DefaultValue("false") boolean otherAccounts,
+      Boolean shareUsers) {
     /** Spring binds the properties with this constructor. */
     @ConstructorBinding
     public Security {}
 
     /** Leaves {@code ownPasswords} and {@code otherAccounts} off. */
     public Security(boolean enabled, Duration failureTime) {
-      this(enabled, failureTime, false, false);
+      this(enabled, failureTime, false, false, null);
     }
   }
 

@@ -2,7 +2,6 @@ package dev.holdfast.spring;
 
 import dev.holdfast.Holdfast;
 import org.springframework.beans.factory.ObjectProvider;
-import org.springframework.beans.factory.config.SingletonBeanRegistry;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -73,7 +72,6 @@ public class HoldfastSecurityAutoConfiguration {
       ObjectProvider<HoldfastSessionRepository> sessions) {
     return new CheckedProviders(
         new OwnChecks(beans),
-        new SeparateChains((SingletonBeanRegistry) beans.getAutowireCapableBeanFactory()),
         SingletonSupplier.of(logins::getObject),
         SingletonSupplier.of(owners::getObject),
         sessions::getIfAvailable);

@@ -20,6 +20,7 @@ import org.springframework.security.core.userdetails.UserDetailsPasswordService;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.crypto.password.PasswordEncoder;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+import org.springframework.security.web.SecurityFilterChain;
 
 /**
  * Uses the application's only provider bean, or its {@code UserDetailsService} bean, wherever
@@ -41,16 +42,46 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         new GlobalAuthenticationConfigurerAdapter() {
           @Override
           public void configure(AuthenticationManagerBuilder manager) {
-            if (!manager.isConfigured()) {
+            if (manager.isConfigured()) {
+              return;
+            }
+            Boolean shares = beans.getBean(HoldfastProperties.class).security().shareUsers();
+            if (shares == null) {
+              beans.getBean(CheckedProviders.class).noteSharedUnasked(sharedBeans());
+            }
+            if (Boolean.FALSE.equals(shares)) {
+              // This provider admits no login. Without any, Spring would add the beans.
+              manager.authenticationProvider(new OperatorsOnly());
+            } else {
               providers(manager).forEach(manager::authenticationProvider);
             }
           }
         });
   }
 
-  private List<AuthenticationProvider> providers(AuthenticationManagerBuilder global) {
+  /** The beans that Spring would give to chains that they may not be meant for. */
+  private List<String> sharedBeans() {
+    List<String> own = ownProviders();
+    List<String> users = namesOf(UserDetailsService.class);
+    if (own.size() != 1 && users.size() == 1) {
+      // ofUsers keeps users in memory out of the chains.
+      boolean isKeptOut = own.isEmpty() && OwnChecks.isOnlyInMemory(beans.getBean(users.get(0)));
+      return isKeptOut ? List.of() : users;
+    }
+    if (namesOf(SecurityFilterChain.class).size() < 2) {
+      return List.of();
+    }
+    return own.size() == 1 ? own : namesOf(AuthenticationManager.class);
+  }
+
+  private List<String> ownProviders() {
     List<String> own = new ArrayList<>(namesOf(AuthenticationProvider.class));
     own.remove(ProviderOnRequest.NAME);
+    return own;
+  }
+
+  private List<AuthenticationProvider> providers(AuthenticationManagerBuilder global) {
+    List<String> own = ownProviders();
     List<String> users = namesOf(UserDetailsService.class);
     Supplier<AuthenticationManager> manager = () -> managerBesides(global.getObject());
     PasswordLogins logins = beans.getBean(PasswordLogins.class);
@@ -68,12 +99,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
           return Admits.TYPED_NAMES;
         };
     var accounts = new OwnUsersFirst(logins, all.checks(), List.of(), rule, List.of());
-    all.chains().setGlobal(() -> all.visit(global.getObject()));
-    if (own.size() <= 1 && users.size() != 1) {
-      all.chains().inherit(namesOf(AuthenticationManager.class));
-    }
     if (own.size() == 1) {
-      all.chains().inherit(own);
       var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
       // Without a service, a manager bean may combine this provider with the starter's.
       boolean isAlone = users.size() == 1 || namesOf(AuthenticationManager.class).isEmpty();
@@ -113,7 +139,6 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         .ifUnique(dao::setCompromisedPasswordChecker);
     if (beans.getBean(CheckedProviders.class).checked(dao) instanceof CheckedDaoProvider table) {
       accounts.checks().setGlobalTable(table);
-      beans.getBean(CheckedProviders.class).chains().inherit(namesOf(UserDetailsService.class));
       return List.of(new OwnUsersFirst(logins, accounts.checks(), List.of(table)));
     }
     // With a second service bean in the place of the accounts, Spring would give this to no chain.

@@ -143,6 +143,7 @@ class OwnBeansTest extends WithNode {
   private String loginPath = "/login";
   private boolean ownPasswords;
   private boolean otherAccounts;
+  private Boolean shareUsers;
   private volatile Authentication latest;
 
   @BeforeEach
@@ -394,10 +395,14 @@ class OwnBeansTest extends WithNode {
         isManager ? chain -> chain.authenticationManager(manager) : giving("operators", staff);
     Object[] beans = {isManager ? manager : staff, new Office(wiring)};
     assertThatThrownBy(() -> start(OwnBeansTest::addStarter, beans))
-        .hasMessageContaining("which is for another chain");
-    start(chain -> chain.authenticationManager(new ProviderManager(starterOf(chain))), beans);
+        .hasStackTraceContaining("holdfast.security.share-users");
+    shareUsers = false;
+    start(OwnBeansTest::addStarter, beans);
     assertEquals(WRONG, post("root", "own"));
     assertEquals(IN, post("ada@example.com", PASSWORD));
+    loginPath = "/ops";
+    assertEquals(IN, post("root", "own"));
+    assertEquals(WRONG, post("ada@example.com", PASSWORD));
   }
 
   @Test
@@ -589,6 +594,7 @@ class OwnBeansTest extends WithNode {
   @ParameterizedTest
   @ValueSource(strings = {"bean", "chain", "behind the starter"})
   void aTableDecidesOnItsUsersUnderEveryName(String place) throws Exception {
+    shareUsers = true;
     otherAccounts = place.endsWith("starter");
     Map<String, User.UserBuilder> table = new ConcurrentHashMap<>();
     UserDetailsService users =
@@ -673,6 +679,7 @@ class OwnBeansTest extends WithNode {
 
   @Test
   void aManagerOfOnlyTheStartersProviderRespectsTheService() throws Exception {
+    shareUsers = true;
     person("bob", BCRYPT);
     person("eve", BCRYPT);
     var bob = User.withUsername("bob@example.com").password(BCRYPT).disabled(true).build();
@@ -784,6 +791,9 @@ class OwnBeansTest extends WithNode {
 
   private void start(Wiring wiring, Object... beans) {
     var builder = new SpringApplication(Shop.class);
+    if (shareUsers != null) {
+      builder.setDefaultProperties(Map.of("holdfast.security.share-users", shareUsers));
+    }
     builder.addListeners(
         event -> {
           if (event instanceof InteractiveAuthenticationSuccessEvent success) {
