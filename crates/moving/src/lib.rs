@@ -36,6 +36,7 @@ mod loader;
 mod merged;
 mod pooler;
 mod problems;
+mod purged;
 mod put_back;
 mod queue;
 mod realm;

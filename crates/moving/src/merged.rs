@@ -15,7 +15,7 @@ use crate::Attempt;
 use crate::problems::{Problem, UNREADABLE};
 use crate::session::Session;
 
-const MERGED: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
+pub(crate) const MERGED: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
 
 /// How many accounts one call reads.

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use holdfast_client::v1;
+use holdfast_formats::providers::Converted;
 use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -11,6 +12,7 @@ use tokio_postgres::{Client, Row};
 
 use crate::encoding::Encoding;
 use crate::importer::Results;
+use crate::merged::MERGED;
 use crate::settings::Settings;
 use crate::unread::{self, MAY_BE_NEWER};
 use crate::view::{User, Users, VIEW_FAILS};
@@ -27,6 +29,8 @@ pub(crate) const UNREADABLE: &str = "unreadable";
 const INCOMPLETE: &str = "incomplete";
 pub(crate) const DIFFERS: &str = "differs";
 const STRAY: &str = "stray";
+pub(crate) const PURGED: &str = "purged";
+const VANISHED: &str = "vanished";
 
 /// SQL for the `try_time` of a *held* problem. It is not tried again, because that would overwrite
 /// an account that may be newer than its row.
@@ -37,7 +41,7 @@ pub(crate) const HELD: &str = "'infinity'::timestamptz";
 pub struct Problem {
     /// The ID in the source.
     pub user_id: String,
-    /// `collision`, `unreadable`, `incomplete`, `differs` or `stray`.
+    /// `collision`, `unreadable`, `incomplete`, `differs`, `stray`, `purged` or `vanished`.
     pub kind: String,
     /// The fields, and what is wrong with them. It has no secret.
     pub detail: String,
@@ -51,15 +55,12 @@ pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
             (User::Absent, Some(result)) if kind_of(result) == DIFFERS => {
                 (DIFFERS, "the source has no such user".to_owned())
             }
-            (_, Some(result)) if kind_of(result) == DIFFERS => (DIFFERS, differing_paths(result)),
-            (_, Some(result)) => (kind_of(result), result.message.clone()),
-            (User::Present(user), None) if !user.losses.is_empty() => {
-                let losses = user
-                    .losses
-                    .iter()
-                    .map(|loss| format!("{}: {}", loss.field, loss.description));
-                (INCOMPLETE, losses.collect::<Vec<_>>().join("; "))
-            }
+            (User::Absent, Some(result)) => (kind_of(result), result.message.clone()),
+            (User::Present(user), Some(result)) => match kind_of(result) {
+                DIFFERS => (DIFFERS, with_losses(Some(differing_paths(result)), user)),
+                kind => (kind, with_losses(Some(result.message.clone()), user)),
+            },
+            (User::Present(user), None) if !user.losses.is_empty() => (INCOMPLETE, with_losses(None, user)),
             (_, None) => return None,
         };
         Some(Problem {
@@ -69,6 +70,16 @@ pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
         })
     };
     users.iter().filter_map(problem).collect()
+}
+
+/// A detail that also names the values that were not converted. A user has only one problem, and
+/// accepting it must not hide them.
+pub(crate) fn with_losses(rejection: Option<String>, user: &Converted) -> String {
+    let losses = user
+        .losses
+        .iter()
+        .map(|loss| format!("{}: {}", loss.field, loss.description));
+    rejection.into_iter().chain(losses).collect::<Vec<_>>().join("; ")
 }
 
 /// The kind of problem that a rejection stands for.
@@ -102,7 +113,8 @@ pub(crate) async fn hold(db: &Client) -> Attempt<()> {
 /// Replaces the problems of these users. An acceptance holds while the problem stays the same.
 ///
 /// A problem that a comparison finds is [`HELD`] until the account `is_written`. The collision of
-/// an identifier is not, because it says that all else is equal.
+/// an identifier is not, because it says that all else is equal. No other problem replaces
+/// [`PURGED`].
 pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> Attempt<()> {
     if users.is_empty() {
         return Ok(());
@@ -114,7 +126,8 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
          FROM unnest($2::text[], $3::text[], $4::text[]) found (user_id, kind, detail)
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
              try_time = coalesce(nullif(excluded.try_time, {HELD}), p.try_time),
-             accepted = p.accepted AND p.detail = excluded.detail",
+             accepted = p.accepted AND p.detail = excluded.detail
+         WHERE p.kind <> '{PURGED}'",
         unread::is_unread()
     );
     let all: Vec<&String> = users.keys().collect();
@@ -148,6 +161,28 @@ pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
                   the columns in [tables]";
     db.execute(sql, &[&ids, &STRAY, &detail]).await?;
     Ok(())
+}
+
+/// Stores that `run` has refused to delete these accounts, because `count` users had vanished.
+/// Returns the detail.
+pub(crate) async fn store_vanished(db: &Client, ids: &[&String], count: usize) -> Attempt<String> {
+    let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
+               ON CONFLICT (user_id) DO UPDATE
+               SET kind = excluded.kind, detail = excluded.detail, accepted = false";
+    let detail = format!("{count} users have vanished from the view within a minute");
+    db.execute(sql, &[&ids, &VANISHED, &detail]).await?;
+    Ok(detail)
+}
+
+/// The highest count that [`store_vanished`] has stored for one of these users, or 0.
+pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> Attempt<usize> {
+    let sql = "SELECT split_part(detail, ' ', 1) FROM holdfast_move.problems
+               WHERE user_id = ANY ($1) AND kind = $2";
+    let rows = db.query(sql, &[&ids, &VANISHED]).await?;
+    let counts = rows
+        .iter()
+        .filter_map(|row| row.get::<_, &str>(0).parse::<usize>().ok());
+    Ok(counts.max().unwrap_or(0))
 }
 
 /// Queues the problems that have waited longest, because a change of another user or of the realm's
@@ -211,8 +246,8 @@ impl Open {
 
     /// Those in which the account may be right, and the row wrong.
     pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
-        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD})");
-        Open::select(db, &condition, &[]).await
+        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD} OR detail = $1)");
+        Open::select(db, &condition, &[&MERGED]).await
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {

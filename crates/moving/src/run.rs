@@ -339,7 +339,7 @@ impl Session<'_> {
             if let (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) =
                 (reason, &users[&problem.user_id])
             {
-                Box::pin(self.name_holders(problem, &user.item)).await?;
+                Box::pin(self.name_holders(problem, user)).await?;
             }
         }
         unread::keep_kinds(self.db, &mut found, is_switched).await?;

@@ -19,8 +19,9 @@ const VERIFY_FIRST: &str = "start `holdfast move run`, and verify";
 
 impl Move {
     /// Makes Holdfast take the writes. Accepts the problems of the users in `accept`. Returns how
-    /// long it has waited for the pause to end. Needs [`run`](Self::run).
-    pub async fn switch(&self, accept: &[String]) -> Result<Duration, Error> {
+    /// long it has waited for the pause to end, or `None` if there was nothing to do.
+    /// Needs [`run`](Self::run).
+    pub async fn switch(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         once(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
             // This comes first, because it names the cause if `run` has refused the view.
@@ -43,18 +44,22 @@ impl Move {
                 Phase::Closing | Phase::Forced => {
                     return Err(refusal("a return is under way", "wait for its end"));
                 }
-                _ => return self.wait_for(&db, Phase::Switched, None).await,
+                phase => {
+                    let pause = self.wait_for(&db, Phase::Switched, None).await?;
+                    return Ok((phase != Phase::Switched).then_some(pause));
+                }
             };
             let epoch = state.epoch + 1;
             let fencing = self.enter(&db, state, phase).await?;
-            Ok(fencing + self.wait_for(&db, Phase::Switched, Some(epoch)).await?)
+            let pause = self.wait_for(&db, Phase::Switched, Some(epoch)).await?;
+            Ok(Some(fencing + pause))
         }))
         .await
     }
 
     /// Makes the source take the writes again, after a new verification if the last is void.
     /// Otherwise like [`switch`](Self::switch).
-    pub async fn back(&self, accept: &[String]) -> Result<Duration, Error> {
+    pub async fn back(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
         once(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
             self.require_target(&state)
@@ -67,6 +72,7 @@ impl Move {
                 })?;
             require_run(&db).await?;
             let is_switched = realm::is_switched(&self.own_realm(&state).await?);
+            let pauses = state.phase != Phase::Mirroring;
             match state.phase {
                 Phase::Fenced | Phase::Opening => {
                     return Err(refusal("a switch is under way", "wait for its end"));
@@ -87,7 +93,8 @@ impl Move {
                     return Err(refusal(POSITION_LOST, "nothing was changed"));
                 }
             }
-            self.wait_for(&db, Phase::Mirroring, None).await
+            let pause = self.wait_for(&db, Phase::Mirroring, None).await?;
+            Ok(pauses.then_some(pause))
         }))
         .await
     }
@@ -153,6 +160,9 @@ impl Move {
     async fn require_nothing_newer(&self, db: &Client, state: &State) -> Attempt<()> {
         if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
             return Err(refusal(MAY_BE_NEWER, VERIFY_FIRST));
+        }
+        if state.target.is_some() {
+            Box::pin(self.unchecked_session(db).await?.find_purged()).await?;
         }
         problems::Open::differences(db).await?.require_none()
     }

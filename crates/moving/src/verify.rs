@@ -3,6 +3,8 @@
 //! Rows change during the comparison, so a difference may be temporary. Its user is queued, and
 //! `run` compares that user again. A difference that outlasts the changes on their way is real.
 
+use std::collections::BTreeSet;
+
 use futures::TryStreamExt;
 use holdfast_client::v1;
 use holdfast_sinks::Error;
@@ -173,6 +175,7 @@ impl Session<'_> {
 
     /// The open problems that no change on its way solves.
     pub(crate) async fn lasting_problems(&self) -> Attempt<Open> {
+        Box::pin(self.find_purged()).await?;
         Box::pin(Open::lasting(self.db, &self.of.settings, async || {
             self.catch_up().await
         }))
@@ -200,34 +203,40 @@ impl Session<'_> {
 
     /// Queues the accounts that have no row, and returns their number.
     async fn find_rowless(&self, repair: bool) -> Attempt<u64> {
-        let Session { db, view, of } = self;
-        let mut request = v1::ListAccountsRequest {
+        let Session { db, view, .. } = self;
+        let states = [v1::AccountState::Active, v1::AccountState::Suspended];
+        let (mut count, mut next) = (0, Some(String::new()));
+        while let Some(token) = next {
+            let (ids, later) = self.account_ids(&states, token).await?;
+            let rowless = Vec::from_iter(view.lacking(db, ids).await?);
+            queue::add(db, &rowless, !repair).await?;
+            count += rowless.len() as u64;
+            next = later;
+        }
+        Ok(count)
+    }
+
+    /// A page of the accounts in these states, and the token of the next page.
+    pub(crate) async fn account_ids(
+        &self,
+        states: &[v1::AccountState],
+        page_token: String,
+    ) -> Attempt<(BTreeSet<String>, Option<String>)> {
+        let Session { view, of, .. } = self;
+        let request = v1::ListAccountsRequest {
             parent: of.realm.clone(),
             page_size: 1_000,
-            states: vec![
-                v1::AccountState::Active.into(),
-                v1::AccountState::Suspended.into(),
-            ],
+            page_token,
+            states: states.iter().copied().map(i32::from).collect(),
             read_mask: Some(prost_types::FieldMask {
                 paths: vec!["account_id".to_owned()],
             }),
             ..v1::ListAccountsRequest::default()
         };
-        let mut count = 0;
-        loop {
-            let page = of.client.list_accounts(request.clone(), &of.call).await?;
-            let ids = page
-                .accounts
-                .iter()
-                .map(|account| view.spelled(&account.account_id));
-            let rowless = Vec::from_iter(view.lacking(db, ids.collect()).await?);
-            queue::add(db, &rowless, !repair).await?;
-            count += rowless.len() as u64;
-            if page.next_page_token.is_empty() {
-                return Ok(count);
-            }
-            request.page_token = page.next_page_token;
-        }
+        let page = of.client.list_accounts(request, &of.call).await?;
+        let ids = page.accounts.iter().map(|one| view.spelled(&one.account_id));
+        let next = Some(page.next_page_token).filter(|token| !token.is_empty());
+        Ok((ids.collect(), next))
     }
 
     /// Refuses a view with users whom the triggers cannot name.

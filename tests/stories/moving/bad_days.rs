@@ -166,6 +166,10 @@ async fn bad_sources(site: &Site) {
     site.sql("ALTER VIEW holdfast_accounts RENAME nick TO display_name; DELETE FROM users WHERE id > 80");
     site.settings("deletions_per_minute_max = 10");
     site.expect("run", 4, "20 users have vanished").await;
+    // A restart refuses too, even if what is left of the batch is within the limit.
+    site.sql("DELETE FROM holdfast_move.queue WHERE user_id::int > 85");
+    site.expect("run", 4, "20 users have vanished").await;
+    site.sql("INSERT INTO holdfast_move.queue (user_id) SELECT generate_series(86, 100)::text");
     site.holdfast("account get 81", 0, "ACTIVE").await;
     site.settings("pause_seconds_max = 1");
     site.sql("ALTER TABLE users RENAME name TO nick");

@@ -1,8 +1,9 @@
 //! Mistakes of the team that must not end in a success with lost data.
 
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::eventually;
 
-use super::site::Site;
+use super::site::{Site, small_shop};
 
 pub(super) const PASSKEY: &str = r#"[{"passkey":{"raw_id":"AA10","public_key":"pAEBAycgBiFYIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}}]"#;
 
@@ -67,7 +68,12 @@ async fn no_mistake_loses_data_silently() {
 async fn there_and_back(site: &Site) {
     site.sql("UPDATE users SET email = 'USER2@example.org' WHERE id = 25");
     site.expect("verify", 7, "user 2 has the same email").await;
-    site.expect("switch --accept 25", 0, "").await;
+    // An accepted collision does not hide a later loss.
+    site.sql("UPDATE holdfast_move.problems SET accepted = true");
+    site.sql("UPDATE users SET password_hash = 'hunter2' WHERE id = 25");
+    site.expect("switch", 4, "user 2 has the same email; ").await;
+    site.expect("switch --accept 25", 0, "after a pause").await;
+    site.expect("switch", 0, "takes the writes already").await;
     site.expect("verify", 0, "").await;
     site.expect("verify --repair", 0, "").await;
     assert_eq!(
@@ -127,6 +133,45 @@ async fn a_removed_user_leaves_nothing_behind() {
     site.holdfast("account purge 5 --reason asked", 0, "").await;
     site.expect("finish --accept 4", 0, "over").await;
     assert_eq!(site.sql("SELECT array_agg(id ORDER BY id) FROM users"), "{1,3,4}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_step_overlooks_a_purge() {
+    const REMAINS: &str = "its row remains";
+    let Some(site) = small_shop("no_step_overlooks_a_purge").await else {
+        return;
+    };
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    // The second purge lies in a part of the feed that the registered consumer does not follow.
+    for user in [1, 2] {
+        site.expect("back", 0, "").await;
+        site.holdfast(&format!("account purge {user} --reason asked"), 0, "")
+            .await;
+        site.expect("switch", 4, REMAINS).await;
+        site.sql(&format!("DELETE FROM users WHERE id = {user}"));
+        site.expect("switch", 0, "").await;
+    }
+    eventually("the source acknowledges the purge", async || {
+        let receipt = site.holdfast("receipt get 2", 0, "").await;
+        receipt.contains("\nacknowledged by: moved-from-postgres")
+    })
+    .await;
+
+    drop(run);
+    site.holdfast("account purge 3 --reason asked", 0, "").await;
+    site.expect("back --force", 0, "").await;
+    site.sql("UPDATE users SET email = 'bad' WHERE id = 4");
+    let run = site.spawn("run");
+    site.expect("verify --repair", 7, "delete the row").await;
+    drop(run);
+    site.expect("finish --abandon", 4, REMAINS).await;
+    site.sql("DELETE FROM users WHERE id = 3");
+
+    // The first acceptance is that of the unreadable row.
+    site.holdfast("account purge 4 --reason asked", 0, "").await;
+    site.expect("finish --abandon --accept 4", 4, REMAINS).await;
+    site.expect("finish --abandon --accept 4", 0, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_formats::json::{account_id, kind_name, time_text};
+use holdfast_formats::providers::Converted;
 use tokio::time::Instant;
 
 use super::Inspection;
@@ -78,12 +79,8 @@ impl Session<'_> {
     }
 
     /// Says which other accounts have identifiers of this user. Returns the deleted ones.
-    pub(super) async fn name_holders(
-        &self,
-        problem: &mut Problem,
-        item: &v1::ImportItem,
-    ) -> Attempt<Vec<String>> {
-        let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
+    pub(super) async fn name_holders(&self, problem: &mut Problem, user: &Converted) -> Attempt<Vec<String>> {
+        let identifiers = user.item.account.iter().flat_map(|account| &account.identifiers);
         let identifiers = identifiers.map(|one| v1::IdentifierReference {
             kind: one.kind,
             issuer: one.issuer.clone(),
@@ -114,7 +111,7 @@ impl Session<'_> {
         });
         let holders: Vec<String> = holders.collect();
         if !holders.is_empty() {
-            problem.detail = holders.join(", ");
+            problem.detail = problems::with_losses(Some(holders.join(", ")), user);
         }
         Ok(deleted)
     }
@@ -227,7 +224,7 @@ impl Forward<'_> {
                 (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) => {
                     // An account that was deleted after a switch keeps its identifiers until it is
                     // copied.
-                    let deleted = self.session.name_holders(problem, &user.item).await?;
+                    let deleted = self.session.name_holders(problem, user).await?;
                     queue::add(self.session.db, &deleted, false).await?;
                 }
                 // The account must not keep a password or a right that the row no longer has.
@@ -251,18 +248,22 @@ impl Forward<'_> {
     /// Stops before too many accounts are deleted. Absent users without an account do not count.
     async fn limit_deletions(&mut self, users: &Users) -> Attempt<()> {
         let absent = users.iter().filter(|(_, user)| matches!(user, User::Absent));
-        let count = self.comparer.send(absent).await?.len();
+        let results = self.comparer.send(absent).await?;
+        if results.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<&String> = results.keys().collect();
         let recent = &mut self.deletions.0;
         recent.drain(..recent.partition_point(|time| time.elapsed() > Duration::from_secs(60)));
-        recent.extend(std::iter::repeat_n(Instant::now(), count));
-        if recent.len() <= self.session.of.settings.deletions_per_minute_max() {
+        recent.extend(std::iter::repeat_n(Instant::now(), ids.len()));
+        // A service that restarts must not carry out what it has refused.
+        let refused = problems::vanished_count(self.session.db, &ids).await?;
+        let count = recent.len().max(refused);
+        if count <= self.session.of.settings.deletions_per_minute_max() {
             return Ok(());
         }
         Err(refusal(
-            format!(
-                "{} users have vanished from the view within a minute",
-                recent.len()
-            ),
+            problems::store_vanished(self.session.db, &ids, count).await?,
             "mend the view if it hides them; if they were deleted, raise deletions_per_minute_max",
         ))
     }
@@ -312,10 +313,10 @@ impl Forward<'_> {
             return state.give_up(db, obstacles.join("; ")).await;
         }
         of.register().await?;
-        let end = of.end_of_feed().await?;
+        let start = Box::pin(of.start_of_way_back()).await?;
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
-        db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
-        (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
+        db.execute(sql, &[&start.complete_time.map(time_text)]).await?;
+        (state.cursor, state.note) = (Some(start.cursor.to_vec()), None);
         state.enter(db, Phase::Opening, None).await
     }
 }

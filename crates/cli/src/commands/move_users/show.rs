@@ -111,6 +111,8 @@ fn problems(first: &[Problem], count: u64) -> String {
         let advice = match one.kind.as_str() {
             "collision" => "change one of the two users",
             "differs" => "find the cause, such as the view or put_back; repeat the change, verify --repair, or accept it",
+            "purged" => "delete the row",
+            "vanished" => "mend the view, or raise deletions_per_minute_max",
             "unreadable" => {
                 "mend the row, the view or the mapping; the row keeps its own credentials and bans"
             }
@@ -153,10 +155,11 @@ pub(super) fn metrics(status: &Status) -> String {
     gauges.map(gauge).join("\n")
 }
 
-pub(super) fn step(format: Format, writer: &str, pause: Duration) -> Result<(), Failure> {
-    let seconds = pause.as_secs_f64();
-    output::result(format, &json!({ "pause_seconds": seconds }), || {
-        format!("{writer} takes the writes, after a pause of {seconds:.1} s")
+pub(super) fn step(format: Format, writer: &str, pause: Option<Duration>) -> Result<(), Failure> {
+    let seconds = pause.unwrap_or_default().as_secs_f64();
+    output::result(format, &json!({ "pause_seconds": seconds }), || match pause {
+        Some(_) => format!("{writer} takes the writes, after a pause of {seconds:.1} s"),
+        None => format!("{writer} takes the writes already"),
     })
 }
 
