@@ -514,6 +514,9 @@ async fn a_directory_restored_from_an_older_copy_stops_only_its_own_node() {
         (leader, term),
         "the leader must stay the same"
     );
+    cluster.crash(follower).await;
+    let refusal = cluster.nodes[&follower].disk.open().unwrap_err().to_string();
+    assert!(refusal.contains("older copy"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

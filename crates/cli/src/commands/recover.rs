@@ -101,7 +101,10 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
 
     data_dir::create(directory)?;
     let copied = engine.checkpoint(directory).await;
-    copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
+    copied.map_err(|error| {
+        let why = format!("{error}; after an interrupted recovery, use a new data directory");
+        with_advice(Failure::new(Exit::Conflict, why))
+    })?;
     let made = Box::pin(prepared.carry_out(open_engine(directory).await?, &mut desk)).await;
     let made = made.map_err(failed).inspect_err(|_| {
         note!(

@@ -17,8 +17,7 @@
 //!
 //! Three cases are not detected:
 //!
-//! - The only node that knew of an entry failed within a heartbeat, before it could tell the
-//!   others.
+//! - The only node that knew of an entry failed before it could tell the others.
 //! - The copy lacks a vote but no log entry, so the node can vote twice in one term. Messages could
 //!   not prevent this: the second candidate may ask before it hears from the first one.
 //! - A majority was restored together.
@@ -163,6 +162,12 @@ impl RollbackGuard {
         for held in &header.held {
             known.hold(held.node, held.index);
         }
+    }
+
+    /// Keeps this directory from starting again. The node that knew better may be down by then.
+    pub(crate) fn condemn(&self, why: &str) {
+        // The caller reports the same failure.
+        drop(self.engine.condemn(why.to_owned()));
     }
 
     /// The last committed index that `node` certainly has.

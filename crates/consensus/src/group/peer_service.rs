@@ -257,6 +257,7 @@ impl PeerService {
         let last = highest.max(peers.applied.next_index().checked_sub(1));
         if let Some(index) = forgotten(header, last, term) {
             let why = put_back(peers.config.node_id, last, index);
+            peers.rollback_guard.condemn(&why);
             fatal.report(&*why);
             return Err(Status::failed_precondition(why));
         }
