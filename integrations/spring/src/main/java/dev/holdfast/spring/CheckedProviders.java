@@ -51,8 +51,7 @@ final class CheckedProviders implements BeanPostProcessor {
   private final Set<InMemoryUserDetailsManager> inMemory = new CopyOnWriteArraySet<>();
   private final Set<Object> placedInMemory = new CopyOnWriteArraySet<>();
   private final OwnChecks checks;
-  private volatile boolean placesAccounts;
-  private volatile List<String> sharedUnasked = List.of();
+  private final SharedUsers shared = new SharedUsers();
 
   CheckedProviders(
       OwnChecks checks,
@@ -74,30 +73,8 @@ final class CheckedProviders implements BeanPostProcessor {
     return isInMemory(name) && !checks.hasOtherUsers();
   }
 
-  boolean placesAccounts() {
-    return placesAccounts;
-  }
-
-  /** Records that an application with login beans has asked for the starter's provider. */
-  void notePlacedAccounts() {
-    placesAccounts = true;
-    refuseSharingUnasked();
-  }
-
-  /** Records the beans that every chain gets, although no property says so. */
-  void noteSharedUnasked(List<String> beans) {
-    sharedUnasked = beans;
-    refuseSharingUnasked();
-  }
-
-  /** Once the accounts have replaced the customers' bean, the only one left may be the staff's. */
-  private void refuseSharingUnasked() {
-    if (placesAccounts && !sharedUnasked.isEmpty()) {
-      throw new IllegalStateException(
-          "Spring would let the users of %s log in to every filter chain:".formatted(sharedUnasked)
-              + " set holdfast.security.share-users to true if they should, or to false if each"
-              + " chain has only the users that you add to it");
-    }
+  SharedUsers shared() {
+    return shared;
   }
 
   /** Whether a request that reaches the global manager may be meant for users in memory. */
@@ -158,10 +135,12 @@ final class CheckedProviders implements BeanPostProcessor {
       List<AuthenticationProvider> providers = new ArrayList<>(manager.getProviders());
       providers.replaceAll(this::forManager);
       // HttpSecurity gives its managers a parent. A manager bean alone may belong to no chain.
+      boolean inherits = field(manager, "parent") != null;
+      if (inherits && providers.stream().anyMatch(AccountsProvider.class::isInstance)) {
+        shared.noteChain(providers);
+      }
       notePlacedUsers(
-          providers,
-          field(manager, "parent") != null
-              || seen.stream().anyMatch(SecurityFilterChain.class::isInstance));
+          providers, inherits || seen.stream().anyMatch(SecurityFilterChain.class::isInstance));
       providers.replaceAll(
           one ->
               one instanceof AccountsProvider accounts

@@ -127,7 +127,8 @@ final class OwnChecks {
         "beside %s, the starter admits no account by itself. If it should, set".formatted(checks)
             + " holdfast.security.other-accounts and add "
             + ProviderOnRequest.NAME
-            + " to the filter chain");
+            + " to the filter chain. If your own checks must be able to refuse accounts, add them"
+            + " to that chain instead");
   }
 
   void logOnce(String warning) {

@@ -81,7 +81,7 @@ final class ProviderOnRequest implements BeanFactoryPostProcessor {
   record Untyped(BeanFactory beans) implements FactoryBean<Object> {
     @Override
     public Object getObject() {
-      beans.getBean(CheckedProviders.class).notePlacedAccounts();
+      beans.getBean(CheckedProviders.class).shared().notePlacedAccounts();
       return new AccountsProvider(
           beans.getBean(PasswordLogins.class), beans.getBean(CheckedProviders.class).checks());
     }

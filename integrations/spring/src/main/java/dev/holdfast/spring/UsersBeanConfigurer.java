@@ -11,6 +11,7 @@ import org.springframework.core.annotation.Order;
 import org.springframework.security.authentication.AccountStatusUserDetailsChecker;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.config.annotation.authentication.builders.AuthenticationManagerBuilder;
@@ -46,9 +47,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
               return;
             }
             Boolean shares = beans.getBean(HoldfastProperties.class).security().shareUsers();
-            if (shares == null) {
-              beans.getBean(CheckedProviders.class).noteSharedUnasked(sharedBeans());
-            }
+            noteSharedBeans(shares);
             if (Boolean.FALSE.equals(shares)) {
               // This provider admits no login. Without any, Spring would add the beans.
               manager.authenticationProvider(new OperatorsOnly());
@@ -59,19 +58,21 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         });
   }
 
-  /** The beans that Spring would give to chains that they may not be meant for. */
-  private List<String> sharedBeans() {
+  private void noteSharedBeans(Boolean shares) {
+    SharedUsers shared = beans.getBean(CheckedProviders.class).shared();
     List<String> own = ownProviders();
     List<String> users = namesOf(UserDetailsService.class);
     if (own.size() != 1 && users.size() == 1) {
       // ofUsers keeps users in memory out of the chains.
       boolean isKeptOut = own.isEmpty() && OwnChecks.isOnlyInMemory(beans.getBean(users.get(0)));
-      return isKeptOut ? List.of() : users;
+      shared.noteBeans(isKeptOut ? List.of() : users, shares, true);
+      return;
     }
-    if (namesOf(SecurityFilterChain.class).size() < 2) {
-      return List.of();
-    }
-    return own.size() == 1 ? own : namesOf(AuthenticationManager.class);
+    List<String> all = new ArrayList<>(own.size() == 1 ? own : List.of());
+    all.addAll(namesOf(AuthenticationManager.class));
+    boolean hasChains = namesOf(SecurityFilterChain.class).size() > 1;
+    boolean hasOthers = beans.getBean(HoldfastProperties.class).security().otherAccounts();
+    shared.noteBeans(all, shares, hasChains || hasOthers);
   }
 
   private List<String> ownProviders() {
@@ -102,8 +103,10 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     if (own.size() == 1) {
       var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
       // Without a service, a manager bean may combine this provider with the starter's.
+      Supplier<AuthenticationManager> combining =
+          () -> all.shared().isWanted() || hasAccounts(manager.get()) ? manager.get() : null;
       boolean isAlone = users.size() == 1 || namesOf(AuthenticationManager.class).isEmpty();
-      return List.of(isAlone ? only : new ManagerBeanFirst(manager, only));
+      return List.of(isAlone ? only : new ManagerBeanFirst(combining, only));
     }
     if (!own.isEmpty()) {
       return List.of();
@@ -117,6 +120,11 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     // Spring chooses none of several services, and no account may get past them.
     var noUsers = new DaoAuthenticationProvider(new InMemoryUserDetailsManager());
     return List.of(new ManagerBeanFirst(manager, noUsers));
+  }
+
+  private static boolean hasAccounts(AuthenticationManager manager) {
+    return OwnChecks.targetOf(manager) instanceof ProviderManager plain
+        && plain.getProviders().stream().anyMatch(OwnUsersFirst.class::isInstance);
   }
 
   private AuthenticationManager managerBesides(AuthenticationManager global) {
@@ -144,7 +152,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     // With a second service bean in the place of the accounts, Spring would give this to no chain.
     dao.setPostAuthenticationChecks(
         user -> {
-          if (beans.getBean(CheckedProviders.class).placesAccounts()) {
+          if (beans.getBean(CheckedProviders.class).shared().placesAccounts()) {
             accounts.checks().logOnce("users in memory log in only where you add their bean");
             throw logins.refusal();
           }

@@ -174,8 +174,10 @@ class OwnBeansTest extends WithNode {
               new TestingAuthenticationProvider() {});
       case IN_THE_CHAIN -> start(chain -> chain.userDetailsService(users));
       case PROVIDER_BEAN_IN_THE_CHAIN -> start(chain -> chain.authenticationProvider(dao), dao);
-      case MANAGER_BEAN ->
-          start(chain -> {}, new ProviderManager(dao), new TestingAuthenticationProvider());
+      case MANAGER_BEAN -> {
+        shareUsers = true;
+        start(chain -> {}, new ProviderManager(dao), new TestingAuthenticationProvider());
+      }
       case WRAPPED_MANAGER -> {
         var wrapped =
             new ObservationAuthenticationManager(
@@ -389,20 +391,36 @@ class OwnBeansTest extends WithNode {
   @ValueSource(booleans = {true, false})
   void theChainForAccountsInheritsNoBeanOfTheStaff(boolean isManager) throws Exception {
     otherAccounts = true;
-    var staff = table(user("root", "{noop}own"));
-    var manager = new ProviderManager(new DaoAuthenticationProvider(staff));
-    Wiring wiring =
-        isManager ? chain -> chain.authenticationManager(manager) : giving("operators", staff);
-    Object[] beans = {isManager ? manager : staff, new Office(wiring)};
-    assertThatThrownBy(() -> start(OwnBeansTest::addStarter, beans))
+    assertThatThrownBy(() -> start(OwnBeansTest::addStarter, staffBeans(isManager)))
         .hasStackTraceContaining("holdfast.security.share-users");
     shareUsers = false;
-    start(OwnBeansTest::addStarter, beans);
+    start(OwnBeansTest::addStarter, staffBeans(isManager));
     assertEquals(WRONG, post("root", "own"));
     assertEquals(IN, post("ada@example.com", PASSWORD));
     loginPath = "/ops";
     assertEquals(IN, post("root", "own"));
     assertEquals(WRONG, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void aManagerOfTheStaffDoesNotDisplaceTheProviderBean() throws Exception {
+    var staff = new DaoAuthenticationProvider(table(user("root", "{noop}own")));
+    var customers = new DaoAuthenticationProvider(table(user("ada@example.com", BCRYPT)));
+    start(chain -> {}, customers, new ProviderManager(staff));
+    assertEquals(WRONG, post("root", "own"));
+    assertEquals(IN, post("ada@example.com", PASSWORD));
+  }
+
+  @Test
+  void oneTimeTokensGetNoUsersThatTheirChainLacks() {
+    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    Wiring tokens =
+        chain ->
+            addStarter(
+                chain.oneTimeTokenLogin(
+                    once -> once.tokenGenerationSuccessHandler((request, response, token) -> {})));
+    assertThatThrownBy(() -> start(tokens, operators)).hasStackTraceContaining("one-time tokens");
+    start(chain -> tokens.apply(chain.userDetailsService(operators)), operators);
   }
 
   @Test
@@ -415,6 +433,14 @@ class OwnBeansTest extends WithNode {
     assertEquals(IN, post("ada@example.com", PASSWORD));
     assertEquals(IN, post("bob@example.com", PASSWORD));
     assertEquals(null, rememberMe);
+  }
+
+  private static Object[] staffBeans(boolean isManager) {
+    var staff = table(user("root", "{noop}own"));
+    var manager = new ProviderManager(new DaoAuthenticationProvider(staff));
+    Wiring wiring =
+        isManager ? chain -> chain.authenticationManager(manager) : giving("operators", staff);
+    return new Object[] {isManager ? manager : staff, new Office(wiring)};
   }
 
   private static Wiring giving(String kinds, UserDetailsService operators) {
@@ -697,6 +723,11 @@ class OwnBeansTest extends WithNode {
   void aProviderBeanOfOperatorsGetsAccountsOnlyOnRequest(boolean isAsked) throws Exception {
     var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
     Wiring wiring = isAsked ? OwnBeansTest::addStarter : chain -> {};
+    if (isAsked) {
+      assertThatThrownBy(() -> start(wiring, new DaoAuthenticationProvider(operators)))
+          .hasStackTraceContaining("holdfast.security.share-users");
+      shareUsers = true;
+    }
     start(wiring, new DaoAuthenticationProvider(operators));
     assertEquals(IN, post("root", "own"));
     assertEquals(isAsked ? IN : WRONG, post("ada@example.com", PASSWORD));
