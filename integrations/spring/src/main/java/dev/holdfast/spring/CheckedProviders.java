@@ -136,7 +136,7 @@ final class CheckedProviders implements BeanPostProcessor {
       providers.replaceAll(this::forManager);
       // HttpSecurity gives its managers a parent. A manager bean alone may belong to no chain.
       boolean inherits = field(manager, "parent") != null;
-      if (inherits && providers.stream().anyMatch(AccountsProvider.class::isInstance)) {
+      if (inherits) {
         shared.noteChain(providers);
       }
       notePlacedUsers(

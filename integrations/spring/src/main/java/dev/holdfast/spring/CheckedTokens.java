@@ -13,6 +13,11 @@ record CheckedTokens(AuthenticationProvider original, Bans bans) implements Auth
         : provider;
   }
 
+  /** The application's object, without this check and without proxies. */
+  static Object inside(Object check) {
+    return OwnChecks.targetOf(check instanceof CheckedTokens tokens ? tokens.original() : check);
+  }
+
   static boolean isNeeded(AuthenticationProvider target) {
     if (OwnChecks.isDynamic(target)) {
       return true;

@@ -24,7 +24,10 @@ record ManagerBeanFirst(Supplier<AuthenticationManager> bean, AuthenticationProv
 
   @Override
   public Authentication authenticate(Authentication request) {
-    AuthenticationManager own = IS_ASKING.get() ? null : bean.get();
+    boolean isPassword = request.getClass() == UsernamePasswordAuthenticationToken.class;
+    // A provider bean for another kind of token keeps that kind.
+    boolean isForBean = isPassword || otherwise.supports(UsernamePasswordAuthenticationToken.class);
+    AuthenticationManager own = IS_ASKING.get() || !isForBean ? null : bean.get();
     if (own == null) {
       return withoutBean(request);
     }

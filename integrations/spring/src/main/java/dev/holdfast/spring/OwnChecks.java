@@ -64,7 +64,7 @@ final class OwnChecks {
 
   /** Records a provider or manager, which need not be a bean. */
   void add(Object check) {
-    found.add(targetOf(check instanceof CheckedTokens tokens ? tokens.original() : check));
+    found.add(CheckedTokens.inside(check));
   }
 
   void setGlobalTable(CheckedDaoProvider table) {

@@ -2,6 +2,7 @@ package dev.holdfast.spring;
 
 import java.util.List;
 import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationProvider;
 
@@ -16,6 +17,7 @@ final class SharedUsers {
   private volatile boolean placesAccounts;
   private volatile boolean isInDoubt;
   private volatile boolean isWanted;
+  private volatile boolean tokensHaveOthers;
   private volatile List<String> unasked = List.of();
 
   boolean placesAccounts() {
@@ -40,31 +42,33 @@ final class SharedUsers {
     check();
   }
 
-  /** Records the providers of a chain that was given the starter's. */
+  /** Records the providers of a chain. Any of the application's may wrap the starter's. */
   void noteChain(List<AuthenticationProvider> providers) {
-    isInDoubt = true;
-    check();
     List<Object> given =
         providers.stream()
             .filter(DaoAuthenticationProvider.class::isInstance)
             .map(OwnChecks::usersOf)
             .toList();
     for (AuthenticationProvider one : providers) {
-      if (!isWanted
-          && one instanceof CheckedTokens checked
-          && checked.original() instanceof OneTimeTokenAuthenticationProvider tokens
-          && !given.contains(OwnChecks.usersOf(tokens))) {
-        throw new IllegalStateException(
-            "one-time tokens would admit the users of a UserDetailsService that their filter chain"
-                + " lacks: give them the right service, and add it with http.userDetailsService");
+      isInDoubt |= one.supports(UsernamePasswordAuthenticationToken.class);
+      if (CheckedTokens.inside(one) instanceof OneTimeTokenAuthenticationProvider tokens) {
+        Object users = OwnChecks.usersOf(tokens);
+        tokensHaveOthers |=
+            !given.contains(users) && (!isWanted || OwnChecks.isOnlyInMemory(users));
       }
     }
+    check();
   }
 
   private void check() {
+    if (placesAccounts && tokensHaveOthers) {
+      throw new IllegalStateException(
+          "one-time tokens would admit the users of a UserDetailsService that their filter chain"
+              + " lacks: give them the right service, and add it with http.userDetailsService");
+    }
     if (placesAccounts && isInDoubt && !unasked.isEmpty()) {
       throw new IllegalStateException(
-          "Spring would let the users of %s log in to every filter chain:".formatted(unasked)
+          "the users of %s may be able to log in to every filter chain:".formatted(unasked)
               + " set holdfast.security.share-users to true if they should, or to false if each"
               + " chain has only the users that you add to it. Accounts that these beans do not"
               + " know may also need holdfast.security.other-accounts");

@@ -12,6 +12,7 @@ import org.springframework.security.authentication.AccountStatusUserDetailsCheck
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.config.annotation.authentication.builders.AuthenticationManagerBuilder;
@@ -104,7 +105,7 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
       var only = all.forManager(beans.getBean(own.get(0), AuthenticationProvider.class));
       // Without a service, a manager bean may combine this provider with the starter's.
       Supplier<AuthenticationManager> combining =
-          () -> all.shared().isWanted() || hasAccounts(manager.get()) ? manager.get() : null;
+          () -> standsIn(manager.get(), only, all.shared().isWanted()) ? manager.get() : null;
       boolean isAlone = users.size() == 1 || namesOf(AuthenticationManager.class).isEmpty();
       return List.of(isAlone ? only : new ManagerBeanFirst(combining, only));
     }
@@ -122,9 +123,17 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
     return List.of(new ManagerBeanFirst(manager, noUsers));
   }
 
-  private static boolean hasAccounts(AuthenticationManager manager) {
-    return OwnChecks.targetOf(manager) instanceof ProviderManager plain
-        && plain.getProviders().stream().anyMatch(OwnUsersFirst.class::isInstance);
+  /** Spring ignores the manager beside a provider bean, whose checks must not be skipped. */
+  private static boolean standsIn(
+      AuthenticationManager manager, AuthenticationProvider bean, boolean isShared) {
+    List<Object> parts =
+        OwnChecks.targetOf(manager) instanceof ProviderManager plain
+            ? plain.getProviders().stream().map(CheckedTokens::inside).toList()
+            : List.of();
+    boolean skipsNothing =
+        parts.contains(CheckedTokens.inside(bean))
+            || !bean.supports(UsernamePasswordAuthenticationToken.class);
+    return skipsNothing && (isShared || parts.stream().anyMatch(OwnUsersFirst.class::isInstance));
   }
 
   private AuthenticationManager managerBesides(AuthenticationManager global) {

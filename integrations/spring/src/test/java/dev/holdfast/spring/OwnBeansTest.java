@@ -404,6 +404,7 @@ class OwnBeansTest extends WithNode {
 
   @Test
   void aManagerOfTheStaffDoesNotDisplaceTheProviderBean() throws Exception {
+    shareUsers = true;
     var staff = new DaoAuthenticationProvider(table(user("root", "{noop}own")));
     var customers = new DaoAuthenticationProvider(table(user("ada@example.com", BCRYPT)));
     start(chain -> {}, customers, new ProviderManager(staff));
@@ -724,8 +725,12 @@ class OwnBeansTest extends WithNode {
     var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
     Wiring wiring = isAsked ? OwnBeansTest::addStarter : chain -> {};
     if (isAsked) {
-      assertThatThrownBy(() -> start(wiring, new DaoAuthenticationProvider(operators)))
-          .hasStackTraceContaining("holdfast.security.share-users");
+      Wiring wrapped =
+          chain -> chain.authenticationProvider(new ProviderOnRequestTest.Veto(starterOf(chain)));
+      for (Wiring one : List.of(wiring, wrapped)) {
+        assertThatThrownBy(() -> start(one, new DaoAuthenticationProvider(operators)))
+            .hasStackTraceContaining("holdfast.security.share-users");
+      }
       shareUsers = true;
     }
     start(wiring, new DaoAuthenticationProvider(operators));
