@@ -11,6 +11,7 @@ import java.lang.System.Logger.Level;
 import java.lang.reflect.Method;
 import java.net.HttpCookie;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Supplier;
@@ -19,6 +20,7 @@ import org.springframework.security.authentication.UsernamePasswordAuthenticatio
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.security.core.userdetails.UserDetails;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.core.userdetails.UsernameNotFoundException;
 import org.springframework.security.web.authentication.RememberMeServices;
@@ -59,11 +61,11 @@ record CheckedCookies(
   @Override
   public void loginSuccess(
       HttpServletRequest request, HttpServletResponse response, Authentication login) {
-    if (login.getPrincipal() instanceof HoldfastUser user && isAsked(request) && !isKnown(user)) {
+    if (isAsked(request) && !isKnown(login)) {
       LOG.log(
           Level.WARNING,
           "a login is not remembered, because the UserDetailsService of \"remember me\" lacks"
-              + " the account's ID, or gives it further authorities");
+              + " the principal's name, or gives it further authorities");
       return;
     }
     List<String> before = List.copyOf(response.getHeaders("Set-Cookie"));
@@ -116,12 +118,16 @@ record CheckedCookies(
   }
 
   /** Spring takes the only service bean for the cookie, which may be that of the operators. */
-  private boolean isKnown(HoldfastUser user) {
+  private boolean isKnown(Authentication login) {
+    var granted = new HashSet<>(AuthorityUtils.authorityListToSet(login.getAuthorities()));
+    // A mapper may have changed those of the login.
+    if (login.getPrincipal() instanceof UserDetails user) {
+      granted.addAll(AuthorityUtils.authorityListToSet(user.getAuthorities()));
+    }
     var users = (UserDetailsService) OwnChecks.usersOf(original);
     try {
-      var remembered = users.loadUserByUsername(user.getUsername()).getAuthorities();
-      return AuthorityUtils.authorityListToSet(user.getAuthorities())
-          .containsAll(AuthorityUtils.authorityListToSet(remembered));
+      var remembered = users.loadUserByUsername(login.getName()).getAuthorities();
+      return granted.containsAll(AuthorityUtils.authorityListToSet(remembered));
     } catch (UsernameNotFoundException unknown) {
       return false;
     }

@@ -52,9 +52,7 @@ final class SharedUsers {
     for (AuthenticationProvider one : providers) {
       isInDoubt |= one.supports(UsernamePasswordAuthenticationToken.class);
       if (CheckedTokens.inside(one) instanceof OneTimeTokenAuthenticationProvider tokens) {
-        Object users = OwnChecks.usersOf(tokens);
-        tokensHaveOthers |=
-            !given.contains(users) && (!isWanted || OwnChecks.isOnlyInMemory(users));
+        tokensHaveOthers |= !given.contains(OwnChecks.usersOf(tokens));
       }
     }
     check();
@@ -64,7 +62,7 @@ final class SharedUsers {
     if (placesAccounts && tokensHaveOthers) {
       throw new IllegalStateException(
           "one-time tokens would admit the users of a UserDetailsService that their filter chain"
-              + " lacks: give them the right service, and add it with http.userDetailsService");
+              + " lacks: if it is the right service, add it with http.userDetailsService");
     }
     if (placesAccounts && isInDoubt && !unasked.isEmpty()) {
       throw new IllegalStateException(

@@ -130,10 +130,10 @@ final class UsersBeanConfigurer extends GlobalAuthenticationConfigurerAdapter {
         OwnChecks.targetOf(manager) instanceof ProviderManager plain
             ? plain.getProviders().stream().map(CheckedTokens::inside).toList()
             : List.of();
-    boolean skipsNothing =
-        parts.contains(CheckedTokens.inside(bean))
-            || !bean.supports(UsernamePasswordAuthenticationToken.class);
-    return skipsNothing && (isShared || parts.stream().anyMatch(OwnUsersFirst.class::isInstance));
+    boolean hasAccounts = parts.stream().anyMatch(OwnUsersFirst.class::isInstance);
+    return bean.supports(UsernamePasswordAuthenticationToken.class)
+        ? hasAccounts && parts.contains(CheckedTokens.inside(bean))
+        : hasAccounts || isShared;
   }
 
   private AuthenticationManager managerBesides(AuthenticationManager global) {

@@ -414,7 +414,8 @@ class OwnBeansTest extends WithNode {
 
   @Test
   void oneTimeTokensGetNoUsersThatTheirChainLacks() {
-    var operators = new InMemoryUserDetailsManager(user("root", "{noop}own"));
+    shareUsers = true;
+    var operators = table(user("root", "{noop}own"));
     Wiring tokens =
         chain ->
             addStarter(
@@ -422,6 +423,15 @@ class OwnBeansTest extends WithNode {
                     once -> once.tokenGenerationSuccessHandler((request, response, token) -> {})));
     assertThatThrownBy(() -> start(tokens, operators)).hasStackTraceContaining("one-time tokens");
     start(chain -> tokens.apply(chain.userDetailsService(operators)), operators);
+  }
+
+  @Test
+  void noOwnUserIsRememberedAsItsNamesake() throws Exception {
+    var staff = table(User.withUsername("sam").password("{noop}other").roles("ADMIN").build());
+    var customers = new DaoAuthenticationProvider(table(user("sam", "{noop}own")));
+    start(chain -> chain.rememberMe(me -> me.alwaysRemember(true)), customers, staff);
+    assertEquals(IN, post("sam", "own"));
+    assertEquals(null, rememberMe);
   }
 
   @Test
