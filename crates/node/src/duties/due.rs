@@ -112,7 +112,7 @@ async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
             // The realm's items share one deadline, which may therefore need many steps.
-            let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, ENTRIES_MAX);
+            let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished
                 .extend(budget::urgent_if(urgent.is_some(), step(calls, duty, pace, rows, steps)).await?);
         }

@@ -4,6 +4,8 @@
 //! disk would fill up. So each item that clients write owes the removal of two. While usual steps
 //! do not pay that debt, steps are urgent, and slow those clients down.
 
+use holdfast_markers::sizes::STEP_ITEMS_MAX;
+
 use super::{ENTRIES_MAX, TOGETHER};
 
 /// How many items go for each one that comes. The surplus makes up for the pauses between rounds.
@@ -22,6 +24,9 @@ pub(super) struct Pace {
     /// The passes in that step, and the items that they removed.
     passes: usize,
     items: usize,
+    /// The most log entries that one deadline gets in the next step. They only keep up with the
+    /// writes during the last step, because logins would wait for a debt that is paid at once.
+    pub(super) entries: usize,
 }
 
 impl Pace {
@@ -31,6 +36,7 @@ impl Pace {
             owed: 0,
             passes: TOGETHER,
             items: TOGETHER,
+            entries: 1,
         }
     }
 
@@ -39,6 +45,10 @@ impl Pace {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(SURPLUS));
         self.owed = self.owed.saturating_add(more).min(OWED_MAX);
+        self.entries = more
+            .div_ceil(STEP_ITEMS_MAX)
+            .min(2 * self.entries)
+            .clamp(1, ENTRIES_MAX);
         let passes = (self.owed * self.passes).div_ceil(self.items);
         // Steps grow gradually, or a long wait would be followed by one that holds up all writes.
         let most = (2 * self.passes).clamp(TOGETHER, PASSES_MAX);
@@ -65,6 +75,16 @@ mod tests {
             pace.end(passes, passes * items_per_pass);
             urgent
         })
+    }
+
+    #[test]
+    fn one_deadline_gets_many_entries_only_under_a_lasting_load() {
+        let entries = |written: [u64; 5]| {
+            let mut pace = Pace::new(0);
+            written.map(|written| pace.begin(written).map(|_| pace.entries).unwrap())
+        };
+        assert_eq!(entries([5_000, 5_020, 5_040, 5_060, 5_080]), [2, 1, 1, 1, 1]);
+        assert_eq!(entries([640, 1_280, 1_920, 2_560, 3_200]), [2, 4, 8, 10, 10]);
     }
 
     #[test]
