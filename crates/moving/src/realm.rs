@@ -253,30 +253,6 @@ impl Move {
         Ok(self.watch(None).await?.next().await?)
     }
 
-    /// Where the source begins to follow at a switch. That is the end of the feed, unless its
-    /// consumer has missed a purge. The cursor is then empty, because a snapshot closes the gap.
-    pub(crate) async fn start_of_way_back(&self) -> Attempt<v1::WatchAccountsResponse> {
-        let end = self.end_of_feed().await?;
-        let mut reached = None;
-        // One call checks only a part of a long ledger.
-        loop {
-            let request = v1::AcknowledgeChangesRequest {
-                parent: self.realm.clone(),
-                consumer: CONSUMER.to_owned(),
-                cursor: end.cursor.clone(),
-            };
-            let answer = self.client.acknowledge_changes(request, &self.call).await?;
-            if !answer.gap.is_empty() {
-                return Ok(v1::WatchAccountsResponse::default());
-            }
-            let time = answer.consumer.and_then(|one| one.acknowledged_time);
-            if time == reached {
-                return Ok(end);
-            }
-            reached = time;
-        }
-    }
-
     pub(crate) async fn register(&self) -> Attempt<Acknowledger> {
         let (realm, name) = (self.realm.clone(), CONSUMER.to_owned());
         Ok(

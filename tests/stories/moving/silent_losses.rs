@@ -152,6 +152,7 @@ async fn no_step_overlooks_a_purge() {
         site.sql(&format!("DELETE FROM users WHERE id = {user}"));
         site.expect("switch", 0, "").await;
     }
+    site.expect("verify --repair", 0, "").await;
     eventually("the source acknowledges the purge", async || {
         let receipt = site.holdfast("receipt get 2", 0, "").await;
         receipt.contains("\nacknowledged by: moved-from-postgres")

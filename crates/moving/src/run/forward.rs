@@ -313,10 +313,10 @@ impl Forward<'_> {
             return state.give_up(db, obstacles.join("; ")).await;
         }
         of.register().await?;
-        let start = Box::pin(of.start_of_way_back()).await?;
+        let end = of.end_of_feed().await?;
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
-        db.execute(sql, &[&start.complete_time.map(time_text)]).await?;
-        (state.cursor, state.note) = (Some(start.cursor.to_vec()), None);
+        db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
+        (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
         state.enter(db, Phase::Opening, None).await
     }
 }
