@@ -246,7 +246,8 @@ impl Open {
 
     /// Those in which the account may be right, and the row wrong.
     pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
-        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD} OR detail = $1)");
+        let condition =
+            format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD} OR strpos(detail, $1) = 1)");
         Open::select(db, &condition, &[&MERGED]).await
     }
 

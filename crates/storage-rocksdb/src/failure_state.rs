@@ -116,7 +116,8 @@ pub(crate) fn refuse_known_damage(damage_note: &Path) -> Result<(), EngineError>
 fn unless_elsewhere(damage_note: &Path) -> String {
     format!(
         "If the disk was not the cause, but for example faulty memory that has been replaced, delete {}: the node then \
-         starts again, and stops again if the data is still damaged",
+         starts again, and stops again if the data is still damaged. Never start an older copy in this way, because \
+         the cluster could lose writes",
         damage_note.display()
     )
 }
