@@ -182,7 +182,8 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    pub(crate) fn because(self, why: impl Into<String>, advice: impl Into<String>) -> BackupError {
+    /// A refusal of this kind. `advice` is the next step, and may be empty.
+    pub fn because(self, why: impl Into<String>, advice: impl Into<String>) -> BackupError {
         BackupError::Refused(Box::new(Refusal {
             obstacle: self,
             why: why.into(),
@@ -199,7 +200,7 @@ impl From<EngineError> for BackupError {
 
 impl BackupError {
     /// Whether another attempt may soon get further.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         matches!(self.trouble(), Some(Trouble::Passing | Trouble::Unreachable))
     }
 

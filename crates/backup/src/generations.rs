@@ -24,11 +24,10 @@ use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
 pub use self::choice::{Chosen, Wanted};
-pub(crate) use self::fence::Fence;
-pub use self::fence::Lifting;
+pub use self::fence::{Fence, Lifting};
 use self::file::Filed;
 pub use self::kin::Kin;
-pub(crate) use self::life::Life;
+pub use self::life::Life;
 pub use self::removal::Removal;
 pub use self::summary::{Role, Summary};
 use crate::{BackupError, Keys, Obstacle, Place};
@@ -268,19 +267,19 @@ impl Generations {
     }
 
     /// Whether no fence stands for this cluster, or may do so.
-    pub(crate) fn has_no_successor(&self, cluster_id: &str) -> bool {
+    pub fn has_no_successor(&self, cluster_id: &str) -> bool {
         let doubt = self.members.get(cluster_id).and_then(|one| one.last()?.doubt());
         self.successor(cluster_id).is_none() && doubt.is_none()
     }
 
     /// What a cluster was made from, as far as a proven file says.
-    pub(crate) fn descent(&self, cluster_id: &str) -> Option<&Descent> {
+    pub fn descent(&self, cluster_id: &str) -> Option<&Descent> {
         let own = self.members.get(cluster_id).and_then(|one| one.origin.proven());
         own.or_else(|| self.fences().find(|one| one.cluster_id == cluster_id))
     }
 
     /// Whether a restore with a purpose has made this cluster, replaced it, or asked about it.
-    pub(crate) fn mentions(&self, cluster_id: &str) -> bool {
+    pub fn mentions(&self, cluster_id: &str) -> bool {
         let origins = self.members.values().filter_map(|one| one.origin.proven());
         self.fences().chain(origins).any(|one| {
             one.cluster_id == cluster_id
@@ -290,13 +289,13 @@ impl Generations {
     }
 
     /// The number of a cluster's generation.
-    pub(crate) fn generation(&self, cluster_id: &str) -> u64 {
+    pub fn generation(&self, cluster_id: &str) -> u64 {
         let own = self.members.get(cluster_id).and_then(|one| one.origin.value());
         own.or(self.descent(cluster_id)).map_or(1, |one| one.generation)
     }
 
     /// The clusters that this one is a copy of, if it is one. A lifted fence leaves a copy.
-    pub(crate) fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
+    pub fn originals(&self, cluster_id: &str) -> Option<Vec<String>> {
         let is_lifted = |one: &&Member| one.lifted().any(|(id, _)| id == cluster_id);
         if self.fences().any(|one| one.cluster_id == cluster_id) {
             return None;
@@ -369,7 +368,7 @@ impl Generations {
     }
 
     /// Stores what a new cluster is, in its own place.
-    pub(crate) async fn write_origin(&self, place: &Place, descent: &Descent) -> Result<(), BackupError> {
+    pub async fn write_origin(&self, place: &Place, descent: &Descent) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY}{}", descent.cluster_id);
         if !self
             .members
@@ -383,7 +382,7 @@ impl Generations {
     }
 
     /// What an earlier attempt to restore this cluster has stored. It cannot be changed.
-    pub(crate) fn earlier_attempt(&self, new_id: &str) -> Option<&Descent> {
+    pub fn earlier_attempt(&self, new_id: &str) -> Option<&Descent> {
         let fences = self.members.values().filter_map(|one| one.last()?.standing());
         let origins = self.members.values().filter_map(|one| one.origin.value());
         fences.chain(origins).find(|one| one.cluster_id == new_id)

@@ -95,7 +95,7 @@ impl From<Key> for Keys {
 
 impl Keys {
     /// The key with this fingerprint.
-    pub(crate) fn with_fingerprint(&self, fingerprint: &str) -> Option<&Key> {
+    pub fn with_fingerprint(&self, fingerprint: &str) -> Option<&Key> {
         self.keys.iter().find(|key| key.fingerprint() == fingerprint)
     }
 

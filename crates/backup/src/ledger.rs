@@ -24,11 +24,10 @@ use holdfast_storage::schema::realm;
 use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::history::History;
+pub use self::history::History;
 pub use self::holdings::Holdings;
 pub use self::keeper::Keeper;
-pub(crate) use self::later::Known;
-pub use self::later::{Doubt, Later, Lineage};
+pub use self::later::{Doubt, Known, Later, Lineage};
 pub use self::predecessors::Predecessors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
@@ -160,7 +159,7 @@ impl Ledger {
     }
 
     /// The entries of a file.
-    pub(crate) async fn read(&self, file: &LogFile, keys: &Keys) -> Result<Vec<Entry>, BackupError> {
+    pub async fn read(&self, file: &LogFile, keys: &Keys) -> Result<Vec<Entry>, BackupError> {
         let content = self.archive().read(file.clone(), keys).await?;
         let entries: Result<Vec<Entry>, _> = content.entries.iter().map(Entry::decode).collect();
         let entries = entries

@@ -16,25 +16,24 @@
 //! ([`Format`]), and then encrypted if there is a [`Key`].
 //!
 //! A [`LogArchive`] is stored beside the backups. It has all log entries of the cluster since the
-//! first scheduled backup. [`restore()`] loads the chunks of a backup into an empty data directory,
-//! and compares the result with the manifest. It then applies the archived log up to the wanted
-//! [`Moment`](holdfast_consensus::Moment).
+//! first scheduled backup.
 //!
 //! A [`Ledger`] of erasures is there, too, and so are the [`Generations`], which say which cluster
-//! has replaced which. [`Asked`] and [`Restore`] make a new cluster from all that, so that no
-//! erased or banned person comes back.
+//! has replaced which.
+//!
+//! Only this crate knows the names and the forms of these files. `holdfast-restore` makes a new
+//! cluster from them. It learns from [`Kin`] and [`Life`] which clusters are related to a state and
+//! when they ran, and from [`Later`] what they have erased. It stops them with a [`Fence`].
 //!
 //! A request to a bucket that fails is repeated as long as the [`Patience`] allows.
 #![forbid(unsafe_code)]
 
 mod corrected;
-mod erasing;
 mod error;
 mod format;
 mod founding;
 mod frames;
 mod generations;
-mod giving_up;
 mod key;
 mod ledger;
 mod log_archive;
@@ -44,8 +43,6 @@ mod place;
 mod progress;
 mod read;
 mod reserved;
-mod restore;
-mod restoring;
 mod retention;
 mod rows;
 mod search;
@@ -55,12 +52,13 @@ mod workers;
 mod write;
 
 pub use corrected::ArchivedCorrections;
-pub use erasing::{Loss, Repeated, losses};
 pub use error::{BackupError, Obstacle, Refusal, StoreError, Trouble};
 pub use format::Format;
-pub use generations::{Chosen, Descent, Generations, Kin, Lifting, Removal, Role, Summary, Wanted};
+pub use generations::{
+    Chosen, Descent, Fence, Generations, Kin, Life, Lifting, Removal, Role, Summary, Wanted,
+};
 pub use key::{Key, Keys};
-pub use ledger::{Doubt, Holdings, Keeper, Later, Ledger, Lineage, Predecessors};
+pub use ledger::{Doubt, History, Holdings, Keeper, Known, Later, Ledger, Lineage, Predecessors};
 pub use log_archive::{Continuation, Examined, LogArchive, LogContent, LogFile};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
 pub use pace::Pace;
@@ -68,15 +66,10 @@ pub use place::{Backup, Place, SCHEDULED};
 pub use progress::Progress;
 pub use read::Reader;
 pub use reserved::Reserved;
-pub use restore::{Step, restore};
-pub use restoring::{
-    Asked, Author, Change, Changes, Erased, Finding, OUTDATED, Order, Origin, Outcome, Part, Purpose, Report,
-    Restore, RootKeyChoice, Scratch, Sparing, Surroundings, open_keys,
-};
 pub use retention::{Deletion, delete_expired};
 pub use rows::Rows;
 pub use search::{Head, head, search};
 pub use store::{Clock, Patience, Variables};
-pub use time::{scheduled_name, time_text};
-pub use workers::{Work, Workers};
+pub use time::{parse_time, scheduled_name, time_text};
+pub use workers::{Work, Workers, ahead};
 pub use write::{Source, Writer};

@@ -307,7 +307,7 @@ impl LogArchive {
 
     /// Fails if the header of a file shows that these keys cannot read it. Other damage is left to
     /// the reader of the file.
-    pub(crate) async fn require_key(&self, file: &LogFile, keys: &Keys) -> Result<(), BackupError> {
+    pub async fn require_key(&self, file: &LogFile, keys: &Keys) -> Result<(), BackupError> {
         match self.encryption(file).await {
             Ok(encryption) => keys
                 .opener(self.described(file), encryption.as_ref(), "")
@@ -326,7 +326,7 @@ impl LogArchive {
     }
 
     /// Lets the owner of the place use the files that another user has written.
-    pub(crate) async fn share(&self) -> Result<(), BackupError> {
+    pub async fn share(&self) -> Result<(), BackupError> {
         self.place.store.share(&self.directory).await
     }
 

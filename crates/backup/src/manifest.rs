@@ -169,7 +169,7 @@ impl ShardCopy {
 
     /// The expected number and digest of the restored rows. `None` if the manifest has an invalid
     /// digest.
-    pub(crate) fn summary(&self) -> Option<RowsSummary> {
+    pub fn summary(&self) -> Option<RowsSummary> {
         let digest = blake3::Hash::from_hex(&self.rows_digest).ok()?;
         Some(RowsSummary {
             rows: self.rows,
@@ -178,7 +178,7 @@ impl ShardCopy {
     }
 
     /// The position and digest of the state, which are authenticated with each encrypted file.
-    pub(crate) fn authenticated(&self) -> String {
+    pub fn authenticated(&self) -> String {
         format!("{}/{}/{}", self.shard, self.position(), self.state_digest)
     }
 }

@@ -84,12 +84,12 @@ impl Place {
     }
 
     /// The name under which another process finds it.
-    pub(crate) fn location(&self) -> String {
+    pub fn location(&self) -> String {
         self.store.location()
     }
 
     /// Takes the patience and the threads of another place.
-    pub(crate) fn like(self, other: Option<&Place>) -> Self {
+    pub fn like(self, other: Option<&Place>) -> Self {
         match other {
             Some(other) => self
                 .with_patience(other.store.patience.clone())

@@ -67,7 +67,7 @@ impl Reader {
 
     /// The number of the last file that does not begin behind the row with this name. Rows are
     /// sorted, so this reads only about 15 of the files of a terabyte.
-    pub(crate) async fn file_with(&self, row: &Bytes) -> Result<usize, BackupError> {
+    pub async fn file_with(&self, row: &Bytes) -> Result<usize, BackupError> {
         let (mut found, mut behind) = (0, self.0.files.len());
         while behind - found > 1 {
             let middle = found.midpoint(behind);
@@ -85,7 +85,7 @@ impl Reader {
     }
 
     /// The chunks of a file, in their stored form. `number` is its position in the manifest.
-    pub async fn parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
+    pub(crate) async fn parts(self, number: usize) -> Result<Vec<Bytes>, BackupError> {
         let (place, file) = (&self.0.place, &self.0.files[number]);
         let Some(content) = place.store.read(&self.0.name, &file.name, None).await? else {
             return Err(self.damaged(format!("the file {} is missing", file.name)));
@@ -107,7 +107,7 @@ impl Reader {
     }
 
     /// The chunk that has this stored form.
-    pub async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
+    pub(crate) async fn unpack(&self, part: Bytes) -> Result<Bytes, BackupError> {
         let format = self.0.format;
         let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;
         chunk.map_err(|why| self.damaged(why))

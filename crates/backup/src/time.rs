@@ -15,7 +15,7 @@ pub fn time_text(time: Millis) -> String {
 }
 
 /// Reads a time. `None` if it is not one, or is before 1970.
-pub(crate) fn parse_time(text: &str) -> Option<Millis> {
+pub fn parse_time(text: &str) -> Option<Millis> {
     let timestamp: Timestamp = text.parse().ok()?;
     let seconds = u64::try_from(timestamp.seconds).ok()?;
     let millis = u64::try_from(timestamp.nanos / 1_000_000).ok()?;

@@ -73,7 +73,7 @@ impl Founding {
         let ring = match (&order.root, stored.current()) {
             (Some(root), Some(_)) => order
                 .runtime
-                .block_on(holdfast_backup::open_keys(root, &stored))?,
+                .block_on(holdfast_restore::open_keys(root, &stored))?,
             (None, None) => Keyring::default(),
             _ => return Err(Error::Changed("[root_key] in the configuration".into())),
         };

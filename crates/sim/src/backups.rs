@@ -7,9 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{Keys, Place, restore};
+use holdfast_backup::{Keys, Place};
 use holdfast_consensus::Moment;
 use holdfast_node::config::BackupSection;
+use holdfast_restore::restore;
 use holdfast_storage::faulty::FaultyDisk;
 
 /// The name of the place for backups, which is in memory.

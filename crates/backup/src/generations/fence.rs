@@ -77,7 +77,7 @@ impl Old {
 }
 
 /// A restore sets this fence to stop the writes of the clusters that it replaces.
-pub(crate) struct Fence {
+pub struct Fence {
     new_id: String,
     keys: Keys,
     olds: Vec<Old>,
@@ -89,7 +89,7 @@ fn impossible(cluster_id: &str, why: impl std::fmt::Display) -> BackupError {
 
 impl Generations {
     /// Where a cluster's nodes look for a fence, or would have.
-    pub(crate) async fn home(&self, cluster_id: &str) -> Result<Option<Place>, BackupError> {
+    pub async fn home(&self, cluster_id: &str) -> Result<Option<Place>, BackupError> {
         if let Some(life) = Life::find(&self.places, cluster_id).await? {
             return Ok(Some(life.place));
         }
@@ -111,7 +111,7 @@ impl Generations {
     }
 
     /// Checks that these clusters can be replaced, each in its [home](Generations::home).
-    pub(crate) async fn fence(
+    pub async fn fence(
         &self,
         homes: &BTreeMap<String, Option<Place>>,
         new_id: &str,
@@ -160,7 +160,7 @@ impl Generations {
 
 impl Fence {
     /// Refuses if a cluster may still run that the operator has not `named`.
-    pub(crate) async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
+    pub async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
         for old in self.olds.iter().filter(|old| !named.contains(&old.cluster_id)) {
             if let Some(mut life) = old.life().await?
                 && life.may_run().await?
@@ -176,7 +176,7 @@ impl Fence {
     }
 
     /// Keeps other restores from replacing the same clusters.
-    pub(crate) async fn claim(&self, now: Millis) -> Result<(), BackupError> {
+    pub async fn claim(&self, now: Millis) -> Result<(), BackupError> {
         let mark = Mark {
             cluster_id: self.new_id.clone(),
             time: now,
@@ -192,7 +192,7 @@ impl Fence {
     }
 
     /// Ends the writes of the old clusters.
-    pub(crate) async fn raise(&self, descent: &Descent) -> Result<(), BackupError> {
+    pub async fn raise(&self, descent: &Descent) -> Result<(), BackupError> {
         for old in &self.olds {
             let directory = old.directory();
             let stored =
@@ -212,7 +212,7 @@ impl Fence {
     }
 
     /// What to tell an operator whose restore has failed after [`Fence::raise`].
-    pub(crate) fn standing(&self) -> String {
+    pub fn standing(&self) -> String {
         let commands: Vec<_> = self.olds.iter().map(Old::lift_command).collect();
         format!(
             "the fence stands, so the old cluster takes no writes; run the restore again, or lift it with {}",
@@ -222,10 +222,7 @@ impl Fence {
 
     /// Waits until each old cluster has stopped, or has stored all that it did before it saw the
     /// fence. Returns a warning for each that does neither.
-    pub(crate) async fn await_last_writes(
-        &self,
-        mut note: impl FnMut(String),
-    ) -> Result<Vec<String>, BackupError> {
+    pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<Vec<String>, BackupError> {
         let mut warnings = Vec::new();
         for old in &self.olds {
             let Some(life) = old.life().await? else { continue };

@@ -20,7 +20,7 @@ pub(super) const LOOK: Duration = Duration::from_millis(300);
 
 /// The last sign of a cluster in a place.
 #[derive(Clone)]
-pub(crate) struct Life {
+pub struct Life {
     pub(crate) place: Place,
     pub(crate) cluster_id: String,
     pub(crate) written: Millis,
@@ -36,6 +36,11 @@ pub(crate) struct Probe {
 }
 
 impl Place {
+    /// Fails unless a file can be written here and read again.
+    pub async fn require_writable(&self) -> Result<(), BackupError> {
+        self.probe().await.map(drop)
+    }
+
     /// Writes a file, and deletes it.
     pub(crate) async fn probe(&self) -> Result<Probe, BackupError> {
         const FILE: &str = "probe";
@@ -82,7 +87,7 @@ impl Life {
     }
 
     /// The newest sign in any of these places.
-    pub(crate) async fn find(places: &[Place], cluster_id: &str) -> Result<Option<Self>, BackupError> {
+    pub async fn find(places: &[Place], cluster_id: &str) -> Result<Option<Self>, BackupError> {
         let mut all = Vec::new();
         for place in places {
             all.extend(Life::of(place, cluster_id).await?);
@@ -94,7 +99,7 @@ impl Life {
     }
 
     /// The same for each cluster with a ledger.
-    pub(super) async fn all(places: &[Place]) -> Result<BTreeMap<String, Self>, BackupError> {
+    pub async fn all(places: &[Place]) -> Result<BTreeMap<String, Self>, BackupError> {
         let (mut ids, mut all) = (BTreeSet::new(), BTreeMap::new());
         for place in places {
             ids.extend(place.named(ledger::DIRECTORY).await?);
@@ -105,18 +110,24 @@ impl Life {
         Ok(all)
     }
 
+    /// The clusters that it was restored from, oldest first, if its ledger can be read.
+    pub fn ancestors(&self) -> &[String] {
+        self.end.as_ref().map_or(&[], |end| &end.ancestors)
+    }
+
     /// The cluster's own time at that sign.
-    pub(crate) fn log_clock(&self) -> Millis {
+    pub fn log_clock(&self) -> Millis {
         self.end.as_ref().map_or(self.written, |end| Millis(end.time_ms))
     }
 
-    pub(super) fn interval(&self) -> Duration {
+    /// How often its leader gives a sign.
+    pub fn interval(&self) -> Duration {
         let noted = self.end.as_ref().and_then(|end| end.interval_s);
         Duration::from_secs(noted.unwrap_or(USUAL_INTERVAL_S))
     }
 
     /// After this long without a sign, the cluster counts as stopped.
-    pub(super) fn silence(&self) -> Duration {
+    pub fn silence(&self) -> Duration {
         SILENCE_MIN.max(self.interval() * 3)
     }
 

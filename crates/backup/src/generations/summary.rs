@@ -51,7 +51,7 @@ impl Generations {
         ids.extend(lives.keys().chain(self.members.keys()).cloned());
         let summary = |cluster_id: String| {
             let (descent, life) = (self.descent(&cluster_id), lives.get(&cluster_id));
-            let parent = life.and_then(|life| life.end.as_ref()?.ancestors.last());
+            let parent = life.and_then(|life| life.ancestors().last());
             Summary {
                 generation: self.generation(&cluster_id),
                 role: self.role(&cluster_id, parent.is_some() && descent.is_none()),

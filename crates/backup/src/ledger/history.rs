@@ -9,7 +9,7 @@ use super::End;
 
 /// A cluster's place in its family.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct History {
+pub struct History {
     cluster: String,
     /// By cluster, the last entry that it has inherited.
     seen: BTreeMap<String, u64>,
@@ -56,12 +56,12 @@ impl History {
 
     /// Whether it certainly has the entry with this number in the history `of`. An inherited entry
     /// has a new number, so the answer may be no even for the cluster that first wrote it.
-    pub(crate) fn knows(&self, of: &History, number: u64) -> bool {
+    pub fn knows(&self, of: &History, number: u64) -> bool {
         self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
     }
 
     /// Like [`History::knows`], but an inherited entry also counts if it has the original.
-    pub(crate) fn knows_original(&self, of: &History, number: u64) -> bool {
+    pub fn knows_original(&self, of: &History, number: u64) -> bool {
         let has_source = |(cluster, last): (&String, &u64)| {
             self.seen.get(cluster).max(self.line.get(cluster)) >= Some(last)
         };
@@ -72,7 +72,7 @@ impl History {
     }
 
     /// Whether that entry's change has happened in its own state, and was not only read.
-    pub(crate) fn has(&self, of: &History, number: u64) -> bool {
+    pub fn has(&self, of: &History, number: u64) -> bool {
         self == of || number <= self.shared_with(of)
     }
 

@@ -161,12 +161,7 @@ impl Keeper {
 impl Ledger {
     /// Adds the entries that a state of this ledger's cluster has, but the cluster had not copied
     /// yet. Its successor cannot do that if it has another place.
-    pub(crate) async fn complete(
-        &self,
-        view: &dyn View,
-        log_clock: Millis,
-        keys: &Keys,
-    ) -> Result<(), BackupError> {
+    pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
         let last = ledger::last(view).map_err(unreadable)?;
         let Some(end) = self.end().await?.filter(|end| end.last < last) else {
             return Ok(());

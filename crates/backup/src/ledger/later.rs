@@ -31,7 +31,7 @@ pub struct Lineage {
 
 impl Lineage {
     /// All answers for a state with these stages.
-    pub(crate) fn answers(&self, stages: &Stages) -> BTreeMap<String, bool> {
+    pub fn answers(&self, stages: &Stages) -> BTreeMap<String, bool> {
         let left_out = stages.left_out.iter().map(|cluster| (cluster.clone(), false));
         let mut all: BTreeMap<_, _> = left_out.chain(self.stored.clone()).collect();
         all.remove(&self.cluster_id);
@@ -43,8 +43,10 @@ impl Lineage {
 /// How much of the state is at hand. With only its meta family, a reading finds the doubts that are
 /// certain, and keeps only a sample of the entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Known {
+pub enum Known {
+    /// The whole state.
     All,
+    /// Only its meta family.
     Meta,
     /// The meta family is that of a backup, and the state is not later than this time.
     EarlierMeta(Millis),
@@ -66,20 +68,20 @@ pub struct Later {
     /// Whether entries are missing only because their file is not encrypted.
     has_unencrypted: bool,
     /// By cluster, the last entry that the state or `entries` has.
-    pub(crate) repeated: BTreeMap<String, u64>,
+    pub repeated: BTreeMap<String, u64>,
     /// The relatives whose erasures do not count.
-    pub(crate) left_out: Vec<String>,
+    pub left_out: Vec<String>,
     /// What earlier restores have repeated, if a relative has new entries. It shows which accounts
     /// are merged there.
-    pub(crate) earlier: Vec<(Entry, Arc<History>)>,
+    pub earlier: Vec<(Entry, Arc<History>)>,
     /// The history of the state.
-    pub(crate) own: Arc<History>,
+    pub own: Arc<History>,
     /// That of each entry from another one.
     histories: BTreeMap<(Stamp, u64), Arc<History>>,
     /// The other clusters of the family whose ledgers were found.
-    pub(crate) related: BTreeSet<String>,
+    pub related: BTreeSet<String>,
     /// The files that `entries` are from, each with the number after which they begin.
-    pub(crate) sources: Vec<(Ledger, LogFile, u64)>,
+    pub sources: Vec<(Ledger, LogFile, u64)>,
 }
 
 /// Why a restore must not go on.
@@ -254,14 +256,14 @@ impl Later {
     }
 
     /// Whether a restore has anything to repeat.
-    pub(crate) fn has_changes(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         self.entries
             .iter()
             .any(|entry| entry.erasure != Erasure::Replaced)
     }
 
     /// The history in which an entry was written.
-    pub(crate) fn history_of(&self, entry: &Entry) -> &Arc<History> {
+    pub fn history_of(&self, entry: &Entry) -> &Arc<History> {
         self.histories
             .get(&(entry.stamp, entry.number))
             .unwrap_or(&self.own)

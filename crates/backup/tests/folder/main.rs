@@ -16,13 +16,14 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
     BackupError, Format, Holdings, Key, Keys, LogArchive, LogContent, LogFile, Manifest, Place, Progress,
-    Reserved, Source, Step, Writer, delete_expired, restore, scheduled_name, time_text,
+    Reserved, Source, Writer, delete_expired, scheduled_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, Moment, PeerAddresses, Replayed,
     StateExport,
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
+use holdfast_restore::{Step, restore};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;

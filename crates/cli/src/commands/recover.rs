@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_backup::{Asked, Origin};
 use holdfast_consensus::{FormerMember, Survivor};
 use holdfast_formats::json::time_text;
 use holdfast_node::Config;
+use holdfast_restore::{Asked, Origin};
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};

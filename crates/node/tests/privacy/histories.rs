@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use holdfast_accounts::{Context, Evaluation, Lifecycle, Operation, Outcome, Request, evaluate, find_person};
-use holdfast_backup::{Asked, BackupError, Generations, Keeper, Keys, Ledger, Order, Origin, Place, Purpose};
+use holdfast_backup::{BackupError, Generations, Keeper, Keys, Ledger, Place};
 use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
 use holdfast_machine::Body;
+use holdfast_restore::{Asked, Order, Origin, Purpose};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView, ledger};
@@ -121,12 +122,12 @@ async fn change(state: &mut Amending, account: &str, operation: Operation, now: 
 /// The clock of a history.
 struct At(Millis);
 
-impl holdfast_backup::Surroundings for At {
+impl holdfast_restore::Surroundings for At {
     fn now(&self) -> Millis {
         self.0
     }
 
-    fn scratch(&mut self) -> Result<holdfast_backup::Scratch, BackupError> {
+    fn scratch(&mut self) -> Result<holdfast_restore::Scratch, BackupError> {
         unreachable!("these clusters archive no log")
     }
 }

@@ -1,8 +1,9 @@
 //! What a restore repeats from the ledgers, and what an operator can keep it from.
 
-use holdfast_backup::{Doubt, Keys, losses};
+use holdfast_backup::{Doubt, Keys};
 use holdfast_keys::Keyring;
 use holdfast_machine::Body;
+use holdfast_restore::losses;
 use holdfast_storage::schema::{ledger, visit};
 use holdfast_types::{Feature, Millis};
 use serde_json::json;

@@ -4,11 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_backup::{
-    Asked, BackupError, Doubt, Generations, Keys, Later, Lineage, Order, Origin, Place, Repeated, Scratch,
-    Surroundings,
-};
+use holdfast_backup::{BackupError, Doubt, Generations, Keys, Later, Lineage, Place};
 use holdfast_consensus::{Amending, NewCluster, PeerAddresses, Survivor};
+use holdfast_restore::{Asked, Order, Origin, Repeated, Scratch, Surroundings};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::ledger;

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_backup::{LogArchive, Manifest, Order, Origin, Place};
+use holdfast_backup::{LogArchive, Manifest, Place};
 use holdfast_consensus::Survivor;
+use holdfast_restore::{Order, Origin};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{NodeId, ShardId};

@@ -8,8 +8,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, kind};
-use holdfast_backup::{Generations, Keys, Lifting, Order, Place, Purpose};
+use holdfast_backup::{Generations, Keys, Lifting, Place};
 use holdfast_client::v1;
+use holdfast_restore::{Order, Purpose};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{AccountId, AccountState, Millis};

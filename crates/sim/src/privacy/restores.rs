@@ -5,11 +5,9 @@ use std::error::Error;
 use std::sync::Arc;
 
 use holdfast_accounts::{View as _, find_person, kind};
-use holdfast_backup::{
-    Asked, BackupError, Chosen, Generations, Keys, Later, Ledger, Lineage, Manifest, Order, Origin, Place,
-    Scratch, Surroundings,
-};
+use holdfast_backup::{BackupError, Chosen, Generations, Keys, Later, Ledger, Lineage, Manifest, Place};
 use holdfast_consensus::{Moment, NewCluster, PeerAddresses};
+use holdfast_restore::{Asked, Order, Origin, Scratch, Surroundings};
 use holdfast_storage::engine::{Engine, View};
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView};

@@ -1,6 +1,6 @@
 //! Shows the progress of a copy, and reads the limit to its rate.
 
-use holdfast_backup::Step;
+use holdfast_restore::Step;
 use indicatif::ProgressBar;
 
 use crate::terminal::{output, progress};

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use holdfast_backup::{Author, BackupError, Change, Changes, Finding, OUTDATED, Outcome, Part, time_text};
+use holdfast_backup::{BackupError, time_text};
+use holdfast_restore::{Author, Change, Changes, Finding, OUTDATED, Outcome, Part};
 use holdfast_types::{CredentialKind, Millis, Restriction};
 use serde::Serialize;
 use serde_json::json;

@@ -1,6 +1,7 @@
 //! What `restore` and `recover` say when they have made a cluster.
 
-use holdfast_backup::{Change, Changes, Descent, Erased, Outcome, Repeated, Report, time_text};
+use holdfast_backup::{Descent, time_text};
+use holdfast_restore::{Change, Changes, Erased, Outcome, Repeated, Report};
 use holdfast_types::counted;
 use serde_json::{Value, json};
 

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use holdfast_backup::{Asked, Origin, digest_text, time_text};
+use holdfast_backup::{digest_text, time_text};
 use holdfast_node::Config;
+use holdfast_restore::{Asked, Origin};
 use holdfast_storage::engine::Engine;
 use serde_json::json;
 

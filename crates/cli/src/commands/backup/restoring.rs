@@ -8,12 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_backup::{
-    Asked, BackupError, Changes, Finding, Generations, Keys, Order, Place, Purpose, RootKeyChoice, Sparing,
-    Step, Surroundings, time_text,
-};
+use holdfast_backup::{BackupError, Generations, Keys, Place, time_text};
 use holdfast_formats::text;
 use holdfast_node::{Config, SystemClock};
+use holdfast_restore::{Asked, Changes, Finding, Order, Purpose, RootKeyChoice, Sparing, Step, Surroundings};
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Actor, Clock, Millis, counted};
 use serde_json::json;
@@ -294,13 +292,13 @@ impl Surroundings for Desk {
         SystemClock.now()
     }
 
-    fn scratch(&mut self) -> Result<holdfast_backup::Scratch, BackupError> {
+    fn scratch(&mut self) -> Result<holdfast_restore::Scratch, BackupError> {
         let unusable =
             |why: String| BackupError::Local(format!("{} cannot be used: {why}", self.directory.display()));
         data_dir::create(&self.directory).map_err(|failure| BackupError::Invalid(failure.message))?;
         let scratch = Scratch::new(&self.directory).map_err(|error| unusable(error.to_string()))?;
         let engine = RocksEngine::open(engine_options(&scratch.data(), SCRATCH_BYTES));
-        Ok(holdfast_backup::Scratch {
+        Ok(holdfast_restore::Scratch {
             engine: Arc::new(engine.map_err(|error| unusable(error.to_string()))?),
             guard: Box::new(scratch),
         })

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use holdfast_backup::open_keys;
 use holdfast_keys::{RootKeySource, RootKeys};
+use holdfast_restore::open_keys;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::keys;
 use serde_json::{Value, json};

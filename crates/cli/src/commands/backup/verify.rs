@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use holdfast_backup::{Doubt, Generations, Kin, Later, Ledger, digest_text, losses, restore, time_text};
+use holdfast_backup::{Doubt, Generations, Kin, Later, Ledger, digest_text, time_text};
+use holdfast_restore::{losses, require_newest, restore};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger;
 use serde_json::json;
@@ -86,7 +87,7 @@ async fn check(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .kin(&manifest.cluster_id, &verify.ledgers.relatives()?)
         .await
         .map_err(failed)?;
-    kin.require_newest(&chosen).await.map_err(failed)?;
+    require_newest(&kin, &chosen).await.map_err(failed)?;
     let temporary =
         Scratch::new(&verify.temp_dir).map_err(|error| Failure::io(verify.temp_dir.display(), &error))?;
     let visible = is_visible(global.output, verify.no_progress);

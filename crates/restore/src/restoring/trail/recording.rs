@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_accounts::{ChangeEvent, ChangeKind};
+use holdfast_backup::BackupError;
 use holdfast_machine::{SequencedRow, envelope, layout};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::{Aside, Author, Did, SharedRealm, Trail, damaged, has_same_secret, stays, use_times};
-use crate::BackupError;
 use crate::restoring::log::Sink;
 
 /// What one entry has about one account. It has only the last version of each row.

@@ -5,8 +5,8 @@
 //! |---|---|---|
 //! | [`Asked::ask`] | asks all questions that do not need the restored state | nothing |
 //! | [`Asked::write_plan`] | says what would be repeated, and who did it | the plan |
-//! | [`Asked::prepare`] | checks what is spared, and that a fence is possible and meant | nothing that stays |
-//! | [`Restore::carry_out`] | claims, copies, fences, repeats later changes, and founds | all else |
+//! | [`Asked::prepare`] | checks what is spared, and that a fence can and should stand | a probe |
+//! | [`Restore::carry_out`] | claims, copies, fences, repeats later changes, founds | all else |
 //!
 //! The ledger has the later erasures. The archived log has the later restrictions and changes of
 //! credentials: `log` reads it, `trail` keeps what it did to each account, and `findings` compares
@@ -28,6 +28,7 @@ mod trail;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_backup::{BackupError, Descent, Fence, Known, Later, Obstacle};
 use holdfast_consensus::{Amending, LogPosition, Restored, found_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
@@ -44,9 +45,7 @@ use self::secrets::Secrets;
 pub use self::secrets::open_keys;
 pub use self::trail::Author;
 use crate::erasing::Erasing;
-use crate::generations::Fence;
-use crate::ledger::Known;
-use crate::{BackupError, Descent, Later, Obstacle, restore};
+use crate::restore;
 
 const SHARD: ShardId = ShardId(0);
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_backup::{BackupError, Life};
 use holdfast_consensus::{Amending, LogPosition, Moment};
 use holdfast_machine::State;
 use holdfast_markers::reached;
@@ -14,9 +15,7 @@ use holdfast_types::{Millis, counted};
 use super::log::Log;
 use super::trail::Trail;
 use super::{Asked, Changes, Outcome, Surroundings, findings};
-use crate::BackupError;
 use crate::erasing::Erasing;
-use crate::generations::Life;
 
 /// What has happened after a state, as far as it was read.
 pub(super) struct Reading<'a> {

@@ -4,6 +4,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use holdfast_backup::{BackupError, Keys, Reader, Rows, search};
 use holdfast_consensus::LogPosition;
 use holdfast_machine::{SequencedRow, State, layout};
 use holdfast_storage::engine::{Direction, EngineError, Row, View};
@@ -11,7 +12,6 @@ use holdfast_types::{Family, Millis};
 
 use super::log::{Log, Sink};
 use super::{Asked, Origin, SHARD, local};
-use crate::{BackupError, Keys, Reader, Rows, search};
 
 #[derive(Clone)]
 pub(super) struct Outline {

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_backup::Later;
 use holdfast_markers::planted;
 use holdfast_types::{Erasure, Millis, Realm};
 
 use super::in_realm::Step;
 use super::merges::Merges;
-use crate::Later;
 
 /// The later withdrawals in one realm, with their times.
 pub(super) fn steps(later: &Later, realm: &Realm, merges: &Merges) -> Vec<(Millis, Step)> {

@@ -1,12 +1,12 @@
 //! Gives the old cluster's place what only the restored state has. A later restore of an earlier
 //! moment needs that, and the new cluster may have another place.
 
+use holdfast_backup::{BackupError, Format, Keys, Ledger, LogArchive, LogContent, LogFile};
 use holdfast_consensus::{LogPosition, archived_command, stored_entries};
 use holdfast_machine::{Body, State};
 use holdfast_storage::engine::View;
 
 use super::{Asked, Origin, SHARD, Surroundings};
-use crate::{BackupError, Format, Keys, Ledger, LogArchive, LogContent, LogFile};
 
 /// A file ends once it has this many bytes, before compression.
 const FILE_BYTES: usize = 32 << 20;

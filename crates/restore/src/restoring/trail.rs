@@ -22,6 +22,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use holdfast_accounts::{Kind, Versioned, View as _, kind};
+use holdfast_backup::BackupError;
 use holdfast_keys::{Keyring, RootKeys};
 use holdfast_storage::engine::{Batch, EngineError, View};
 use holdfast_storage::schema::keys::{self, WrappedKey};
@@ -33,7 +34,6 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::steps::{Did, Step};
 use super::Scratch;
-use crate::BackupError;
 
 pub(super) type SharedRealm = Arc<Versioned<Realm>>;
 

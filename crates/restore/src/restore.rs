@@ -6,19 +6,14 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_backup::{
+    BackupError, Chosen, Continuation, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy, ahead,
+    digest_text, time_text,
+};
 use holdfast_consensus::{Moment, Needed, Replay, Replayed, Restoration, Restored};
 use holdfast_markers::reached;
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Millis, ShardId};
-
-use crate::key::Keys;
-use crate::log_archive::{Continuation, LogArchive, LogFile};
-use crate::manifest::{Manifest, ShardCopy, digest_text};
-use crate::place::Place;
-use crate::read::Reader;
-use crate::time::time_text;
-use crate::workers::ahead;
-use crate::{BackupError, Chosen};
 
 /// Number of log files that are read at the same time.
 const READS: usize = 4;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_accounts::Reinstatement;
+use holdfast_backup::{History, Later};
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry};
@@ -14,8 +15,6 @@ use holdfast_types::{AccountId, CaseId, Erasure, Millis, Realm};
 
 use super::contests::Contests;
 use super::merges::Merges;
-use crate::Later;
-use crate::ledger::History;
 
 /// An account. `None`: the realm itself.
 pub(super) type Subject = Option<AccountId>;

@@ -3,6 +3,7 @@
 
 use std::error::Error;
 
+use holdfast_backup::{BackupError, Later};
 use holdfast_consensus::Amending;
 use holdfast_keys::{ReceiptKey, Wrapped};
 use holdfast_machine::{Body, Mutation};
@@ -11,8 +12,6 @@ use holdfast_storage::schema::{audit, give_up, keys, realm};
 use holdfast_types::{
     AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Erasure, Feature, Millis,
 };
-
-use crate::{BackupError, Later};
 
 /// The keys that replace the lost ones.
 #[derive(Debug)]

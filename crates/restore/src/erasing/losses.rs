@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_accounts::View as _;
+use holdfast_backup::Later;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::{RowView, merge};
@@ -11,7 +12,6 @@ use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId}
 
 use super::fates::{Fates, Subject, name_of, subjects};
 use super::{Erasing, due_purges, realms};
-use crate::Later;
 
 /// The end of an account or a realm that a state still has.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
+use holdfast_backup::{BackupError, Later};
 use holdfast_consensus::Amending;
 use holdfast_keys::Keyring;
 use holdfast_machine::{Body, Mutation};
@@ -35,7 +36,6 @@ use holdfast_types::{
 use self::fates::{Fates, name_of, subjects};
 use self::in_realm::{InRealm, Step};
 pub use self::losses::{Loss, losses};
-use crate::{BackupError, Later};
 
 /// The most decisions in one row of the audit log, or in one change of the ledger.
 const DECISIONS_AT_ONCE: usize = 500;

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_accounts::View as _;
+use holdfast_backup::Later;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
 use super::{Line, Sparing, UNDELETED, name_of};
+use crate::losses;
 use crate::restoring::trail::{Did, Step, Trail};
-use crate::{Later, losses};
 
 const DELETED: &str = "deleted";
 const PURGED: &str = "purged";

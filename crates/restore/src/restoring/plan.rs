@@ -12,14 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Write;
 
+use holdfast_backup::{BackupError, Obstacle, parse_time, time_text};
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
 
 use super::trail::{Author, Did, Step, Trail};
 use super::{Asked, Changes, Purpose, Surroundings, local};
-use crate::time::parse_time;
-use crate::{BackupError, Obstacle, time_text};
 
 const SPARE: &str = "spare";
 const REPEAT: &str = "repeat";

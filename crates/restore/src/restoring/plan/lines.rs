@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use holdfast_backup::{BackupError, Known};
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use holdfast_storage::schema::account;
 use holdfast_storage::schema::ledger::Entry;
@@ -12,8 +13,6 @@ use holdfast_types::{Erasure, Family, Millis};
 
 use super::erasures::{Noted, life_word, lines_of};
 use super::{Line, name_of};
-use crate::BackupError;
-use crate::ledger::Known;
 use crate::restoring::changes::Reading;
 use crate::restoring::trail::{Did, Step, Trail, damaged};
 use crate::restoring::{Asked, Changes, Surroundings};

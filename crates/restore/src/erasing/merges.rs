@@ -8,12 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_backup::{History, Later};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::ledger::{self, Entry};
 use holdfast_types::{AccountId, Erasure, Realm, Stamp};
-
-use crate::Later;
-use crate::ledger::History;
 
 /// A merge of an account, or its undoing.
 struct Event {

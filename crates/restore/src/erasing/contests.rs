@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_backup::History;
 use holdfast_storage::schema::ledger::Entry;
 use holdfast_types::{CaseId, Erasure};
 
 use super::fates::Subject;
-use crate::ledger::History;
 
 /// The history and number of each entry that keeps a subject. A hold is listed under its case.
 type Keeps = BTreeMap<Option<CaseId>, (Arc<History>, u64)>;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_backup::{BackupError, Later, Obstacle};
 use holdfast_consensus::Amending;
 use holdfast_keys::{DataKey, Keyring, ReceiptKey, RootKeyError, RootKeys};
 use holdfast_storage::engine::View;
@@ -9,7 +10,6 @@ use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
 
 use super::{Order, Surroundings};
 use crate::giving_up::{NewKeys, give_up_secrets, merges_that_stay};
-use crate::{BackupError, Later, Obstacle};
 
 const ADVICE: &str = "name the old cluster's root key in [root_key] or [previous_root_key]; if it is lost for good, \
                       restore with a new root key and --give-up-secrets --reason TEXT, which keeps the accounts";

@@ -6,13 +6,13 @@
 //! had.
 
 use bytes::Bytes;
+use holdfast_backup::{BackupError, Descent, Kin, LogArchive, LogContent, LogFile};
 use holdfast_consensus::{LogPosition, Moment, archived_command};
 use holdfast_machine::{ApplyError, Body, Command, SequencedRow, State, Tables, apply};
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{Family, Millis};
 
 use super::SHARD;
-use crate::{BackupError, Descent, Kin, LogArchive, LogContent, LogFile};
 
 /// What takes the rows of the entries.
 pub(super) trait Sink {

@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_backup::{
+    BackupError, Descent, Generations, Kin, Known, Later, Life, LogArchive, Obstacle, Place, time_text,
+};
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
@@ -11,10 +14,8 @@ use serde_json::{Value, json};
 use super::outline::Outline;
 use super::secrets::Secrets;
 use super::{Order, Origin, Purpose, Restore, Surroundings};
-use crate::generations::Life;
-use crate::ledger::Known;
+use crate::newest::{require_no_later_sign, require_no_successor};
 use crate::restore::Reach;
-use crate::{BackupError, Descent, Generations, Kin, Later, LogArchive, Obstacle, Place, time_text};
 
 /// A restore whose questions have answers.
 pub struct Asked<'o> {
@@ -51,7 +52,7 @@ impl<'o> Asked<'o> {
             Origin::Survivor { .. } => None,
         };
         if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
-            kin.require_no_successor(chosen, reach)?;
+            require_no_successor(&kin, chosen, reach)?;
             // A refusal after the copy would leave a claim behind.
             if let Some(error) = reach.doubt.take().filter(|_| order.purpose.is_some()) {
                 return Err(error);
@@ -77,7 +78,7 @@ impl<'o> Asked<'o> {
             Box::pin(asked.ask_about(purpose, &later)).await?;
         }
         if let (Origin::Backup(chosen), Some(reach)) = (&asked.origin, &reach) {
-            match asked.kin.require_no_later_sign(chosen, reach).await {
+            match require_no_later_sign(&asked.kin, chosen, reach).await {
                 // Programs of earlier releases name no purpose, and keep working.
                 Err(BackupError::Refused(one)) if order.purpose.is_none() => {
                     around.note(format!("warning: {}", one.why))
@@ -104,7 +105,7 @@ impl<'o> Asked<'o> {
             fence.insert(possible).require_stopped(&order.running).await?;
         }
         if let Some(place) = &self.new_place {
-            place.probe().await?;
+            place.require_writable().await?;
         }
         Box::pin(self.check_sparing(around)).await?;
         self.decisions.extend(order.sparing.decisions());

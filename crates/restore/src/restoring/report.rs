@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_backup::{Descent, time_text};
 use holdfast_consensus::LogPosition;
 use holdfast_types::Millis;
 
 use super::{Change, Outcome};
-use crate::{Descent, Repeated, time_text};
+use crate::Repeated;
 
 /// What a restore has done.
 #[derive(Debug, Clone)]

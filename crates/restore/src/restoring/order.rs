@@ -4,13 +4,14 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use holdfast_backup::{BackupError, Chosen};
 use holdfast_consensus::{NewCluster, Survivor};
 use holdfast_keys::RootKeys;
 use holdfast_storage::engine::{Engine, View};
 use holdfast_types::{Actor, Millis};
 
 use super::{Changes, Finding, Sparing};
-use crate::{BackupError, Chosen, Step};
+use crate::Step;
 
 /// What the new cluster is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
