@@ -75,7 +75,8 @@ impl<'m> Importer<'m> {
         for (id, user) in users {
             let result = self.next().await?;
             // No account can have an invalid ID.
-            let is_absent = matches!(user, User::Absent) && result.reason() == v1::Reason::InvalidField;
+            let is_absent =
+                matches!(user, User::Absent { .. }) && result.reason() == v1::Reason::InvalidField;
             if result.action() != v1::ImportAction::Skipped && !is_absent {
                 results.insert(id.clone(), result);
             }

@@ -52,10 +52,10 @@ pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
     let problem = |(id, user): (&String, &User)| {
         let (kind, detail) = match (user, results.get(id).filter(|result| result.code != 0)) {
             (User::Unreadable(why), _) => (UNREADABLE, why.clone()),
-            (User::Absent, Some(result)) if kind_of(result) == DIFFERS => {
+            (User::Absent { .. }, Some(result)) if kind_of(result) == DIFFERS => {
                 (DIFFERS, "the source has no such user".to_owned())
             }
-            (User::Absent, Some(result)) => (kind_of(result), result.message.clone()),
+            (User::Absent { .. }, Some(result)) => (kind_of(result), result.message.clone()),
             (User::Present(user), Some(result)) => match kind_of(result) {
                 DIFFERS => (DIFFERS, with_losses(Some(differing_paths(result)), user)),
                 kind => (kind, with_losses(Some(result.message.clone()), user)),
@@ -120,7 +120,8 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         return Ok(());
     }
     let sql = format!(
-        "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2))
+        "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
+                         AND (kind <> '{PURGED}' OR user_id <> ALL ($6)))
          INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
          SELECT *, CASE WHEN $5 OR kind = '{COLLISION}' AND NOT {} THEN now() ELSE {HELD} END
          FROM unnest($2::text[], $3::text[], $4::text[]) found (user_id, kind, detail)
@@ -131,6 +132,9 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         unread::is_unread()
     );
     let all: Vec<&String> = users.keys().collect();
+    // A row that is marked as deleted equals a purged account, although it still has the data.
+    let is_marked = |id: &&String| matches!(users[*id], User::Absent { has_row: true });
+    let marked: Vec<&String> = users.keys().filter(is_marked).collect();
     let mut encoding = Encoding::default();
     let (mut ids, mut kinds, mut details) = (Vec::new(), Vec::new(), Vec::new());
     for one in problems {
@@ -139,7 +143,7 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         // A message may repeat a NUL from JSON, which PostgreSQL's text cannot hold.
         details.push(encoding.fit(db, &one.detail.replace('\0', " ")).await?);
     }
-    db.execute(&sql, &[&all, &ids, &kinds, &details, &is_written])
+    db.execute(&sql, &[&all, &ids, &kinds, &details, &is_written, &marked])
         .await?;
     Ok(())
 }

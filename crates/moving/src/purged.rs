@@ -7,7 +7,6 @@ use holdfast_client::v1;
 
 use crate::problems::{HELD, PURGED};
 use crate::session::Session;
-use crate::view::User;
 use crate::{Attempt, queue};
 
 impl Session<'_> {
@@ -18,7 +17,7 @@ impl Session<'_> {
         while let Some(token) = next {
             let (ids, later) = self.account_ids(&[v1::AccountState::Deleted], token).await?;
             let users = view.users(db, &ids).await?;
-            found.extend(ids.into_iter().filter(|id| !matches!(users[id], User::Absent)));
+            found.extend(ids.into_iter().filter(|id| users[id].has_row()));
             next = later;
         }
         let sql = format!(

@@ -1,4 +1,4 @@
-//! Rows that their accounts never got, because they were unreadable at the switch.
+//! Rows that their accounts never got, because they were unreadable or marked as deleted.
 //!
 //! Such a row may have a ban, a password or a withdrawal that Holdfast does not know. Putting any
 //! change back could remove it. So the row stays as it is, until its account is equal to it or is
@@ -12,6 +12,7 @@ use tokio_postgres::Client;
 use crate::Attempt;
 use crate::problems::{COLLISION, DIFFERS, HELD, Problem, UNREADABLE};
 use crate::session::Session;
+use crate::view::User;
 
 /// The restriction that a mirror gives such an account. A person can lift it.
 const RESTRICTION: &str = "source_unreadable";
@@ -85,6 +86,21 @@ pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String])
 }
 
 impl Session<'_> {
+    /// The users whose rows are marked as deleted, but whose accounts are back. The mirror has
+    /// taken their identifiers and credentials, so only the rows have them.
+    async fn undeleted(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
+        use v1::AccountState::{Active, Suspended};
+        let is_bare =
+            |one: &v1::Account| matches!(one.state(), Active | Suspended) && one.identifiers.is_empty();
+        let bare = changes
+            .iter()
+            .filter(|change| change.account.as_ref().is_some_and(is_bare));
+        let ids = bare.map(|change| self.user_of(change)).collect();
+        let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
+        users.retain(|_, user| matches!(user, User::Absent { has_row: true }));
+        Ok(users.into_keys().collect())
+    }
+
     /// Removes the changes that must not reach their rows, and returns them.
     pub(crate) async fn withhold(
         &self,
@@ -97,6 +113,7 @@ impl Session<'_> {
             let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
             unread.extend(restrictions.any(|one| one.code == RESTRICTION).then_some(id));
         }
+        unread.extend(self.undeleted(changes).await?);
         let withheld = changes.extract_if(.., |change| {
             let lives = |account: &v1::Account| account.state() != v1::AccountState::Deleted;
             change.account.as_ref().is_some_and(lives) && unread.contains(&self.user_of(change))

@@ -39,17 +39,24 @@ impl Rows {
 /// What the source has for one ID.
 pub(crate) enum User {
     Present(Box<Converted>),
-    Absent,
+    Absent {
+        /// Whether a row remains, which is marked as deleted.
+        has_row: bool,
+    },
     /// With the reason.
     Unreadable(String),
 }
 
 impl User {
+    pub(crate) fn has_row(&self) -> bool {
+        !matches!(self, User::Absent { has_row: false })
+    }
+
     /// The item for the modes MIRROR and COMPARE, with the index 0.
     pub(crate) fn item(&self, id: &str) -> v1::ImportItem {
         let row = match self {
             User::Present(present) => return present.item.clone(),
-            User::Absent => v1::SourceRow::Absent,
+            User::Absent { .. } => v1::SourceRow::Absent,
             User::Unreadable(_) => v1::SourceRow::Unreadable,
         };
         v1::ImportItem {
@@ -283,7 +290,7 @@ impl View {
     pub(crate) async fn users(&self, db: &Client, ids: &BTreeSet<String>) -> Attempt<Users> {
         let mut users = self.converted(self.rows(db, &self.select, ids).await?).await?;
         for id in ids {
-            users.entry(id.clone()).or_insert(User::Absent);
+            users.entry(id.clone()).or_insert(User::Absent { has_row: false });
         }
         Ok(users)
     }
@@ -391,7 +398,7 @@ impl Converter {
                 _ if users.contains_key(&id) => {
                     User::Unreadable("the view has several rows with this ID".into())
                 }
-                Ok(user) if user.item.source_row() == v1::SourceRow::Absent => User::Absent,
+                Ok(user) if user.item.source_row() == v1::SourceRow::Absent => User::Absent { has_row: true },
                 Ok(user) if user.item.account_id == id => User::Present(Box::new(user)),
                 Ok(_) => User::Unreadable("the ID cannot be that of an account".into()),
                 Err(why) => User::Unreadable(why),

@@ -112,3 +112,29 @@ async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
     site.sql("DELETE FROM users WHERE id = 4");
     site.expect("switch", 0, "").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
+    let Some(site) = small_shop("a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge").await else {
+        return;
+    };
+    site.sql(
+        &include_str!("../../../examples/moving/move.sql")
+            .replace("CREATE ", "CREATE OR REPLACE ")
+            .replace("AS consents", "AS consents, plan = 'gone' AS deleted"),
+    );
+    std::fs::remove_file(site.cluster.path().join("mapping.toml")).unwrap();
+    site.expect("check", 0, "").await;
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 3)");
+    site.expect("verify", 0, "").await;
+    site.holdfast("account purge 3 --reason asked", 0, "").await;
+    site.expect("verify", 7, "its row remains").await;
+    site.expect("switch --accept 3", 0, "").await;
+
+    let before = site.sql("SELECT users FROM users WHERE id = 2");
+    site.holdfast("account undelete 2", 0, "").await;
+    site.expect("verify --repair", 7, "never got this row").await;
+    assert_eq!(site.sql("SELECT users FROM users WHERE id IN (2, 3)"), before);
+}

@@ -200,7 +200,11 @@ impl Session<'_> {
         changes.retain_mut(|change| {
             if is_snapshot(change) {
                 let id = self.user_of(change);
+                let state = change.account.as_ref().map(v1::Account::state);
                 change.fields = match results.get(&id) {
+                    _ if state == Some(v1::AccountState::Deleted) && users[&id].has_row() => {
+                        put_back::all_fields(change)
+                    }
                     _ if matches!(users[&id], User::Unreadable(_)) => put_back::all_fields(change),
                     None => return false,
                     // All else is equal, and only the row has this identifier.

@@ -247,7 +247,9 @@ impl Forward<'_> {
 
     /// Stops before too many accounts are deleted. Absent users without an account do not count.
     async fn limit_deletions(&mut self, users: &Users) -> Attempt<()> {
-        let absent = users.iter().filter(|(_, user)| matches!(user, User::Absent));
+        let absent = users
+            .iter()
+            .filter(|(_, user)| matches!(user, User::Absent { .. }));
         let results = self.comparer.send(absent).await?;
         if results.is_empty() {
             return Ok(());
