@@ -178,25 +178,27 @@ impl Evaluator {
         }
     }
 
-    /// Only reads the rows of a request for one item of the realm. Such requests all change one
-    /// inventory, so the sequencer would evaluate them again. Returns whether it has read the rows.
-    /// Otherwise the evaluation follows, and reports any error.
+    /// Only reads the rows of a request for one item of the realm, or of a step of their expiry.
+    /// These all change one inventory, so the sequencer would evaluate them again. Returns whether
+    /// it has read the rows. Otherwise the evaluation follows, and reports any error.
     fn read_for_the_realm(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
-        if !request.operation.transaction().is_some_and(|one| one.by_key) {
+        let expired = match &request.operation {
+            Operation::Expire(step) => &step.entries[..],
+            other if other.transaction().is_some_and(|one| one.by_key) => &[],
+            _ => return false,
+        };
+        let Ok((realm, _)) = self.rules(request.realm) else {
+            return false;
+        };
+        let single = item_of_realm(request, &realm.value);
+        if single.is_none() && expired.is_empty() {
             return false;
         }
-        let (Ok((realm, _)), Some(record)) = (self.rules(request.realm), RequestKey::of(request)) else {
-            return false;
-        };
-        let Some(place) = item_of_realm(request, &realm.value) else {
-            return false;
-        };
+        let mut places = expired.iter().map(|entry| &entry.place).chain(single);
         reading.read(&self.applied, |rows| {
-            let (rows, item) = (
-                self.rows_for(request, realm, rows),
-                ItemKey::new(&AccountId::realm(), place),
-            );
-            rows.get::<kind::Request>(&record).is_ok() && rows.get::<kind::Item>(&item).is_ok()
+            let (rows, owner) = (self.rows_for(request, realm, rows), AccountId::realm());
+            RequestKey::of(request).is_none_or(|record| rows.get::<kind::Request>(&record).is_ok())
+                && places.all(|place| rows.get::<kind::Item>(&ItemKey::new(&owner, place)).is_ok())
         })
     }
 

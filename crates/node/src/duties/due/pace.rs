@@ -24,8 +24,8 @@ pub(super) struct Pace {
     /// The passes in that step, and the items that they removed.
     passes: usize,
     items: usize,
-    /// The most log entries that one deadline gets in the next step. They only keep up with the
-    /// writes during the last step, because logins would wait for a debt that is paid at once.
+    /// The most log entries that one deadline gets in the next step. This follows the writes
+    /// during the last step. If the whole debt were paid at once, logins would wait.
     pub(super) entries: usize,
 }
 
