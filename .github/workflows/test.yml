@@ -40,7 +40,6 @@ jobs:
       options: --init --privileged --volume /tmp
     env:
       CARGO_INCREMENTAL: "0"
-      CARGO_PROFILE_DEV_DEBUG: "false"
     steps:
       - uses: actions/checkout@v5
         with:
