@@ -159,6 +159,10 @@ final class CheckedProviders implements BeanPostProcessor {
           Object checked = withChecks(field, value);
           if (checked != value && isWritable(field)) {
             field.set(part, checked);
+          } else if (checked != value && FILTER.isInstance(part)) {
+            throw new IllegalStateException(
+                "logins through %s would miss bans:".formatted(part.getClass().getName())
+                    + " keep its AuthenticationManager in an instance field of an ordinary class");
           }
           replaceIn(value, seen);
         },

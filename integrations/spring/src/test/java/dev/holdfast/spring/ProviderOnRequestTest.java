@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.holdfast.HoldfastException;
+import jakarta.servlet.Filter;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.util.ArrayList;
@@ -117,6 +118,15 @@ class ProviderOnRequestTest extends WithNode {
     application()
         .withBean(AuthenticationProvider.class, () -> (AuthenticationProvider) proxy)
         .run(context -> assertThat(context).getFailure().hasMessageContaining("AOP proxy"));
+  }
+
+  @Test
+  void aFilterWhoseManagerCannotBeCheckedFailsTheStart() {
+    AuthenticationManager own = request -> request;
+    Filter login = (request, response, chain) -> own.authenticate(null);
+    application()
+        .withBean(Filter.class, () -> login)
+        .run(context -> assertThat(context).getFailure().hasMessageContaining("would miss bans"));
   }
 
   @Test
