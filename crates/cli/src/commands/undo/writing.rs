@@ -25,10 +25,10 @@ pub(crate) struct Writing {
     #[command(flatten)]
     why: Why,
     /// Print only the conflicts and the summary.
-    #[arg(long, help_heading = "Output")]
+    #[arg(long)]
     quiet: bool,
     /// Hide the progress display.
-    #[arg(long, help_heading = "Output")]
+    #[arg(long)]
     no_progress: bool,
 }
 
