@@ -718,3 +718,27 @@ async fn a_ban_that_only_a_survivor_had_holds_in_later_restores() {
     start(&mut c).await;
     assert_eq!(site.fates(&c, &["ann"]).await, ["suspended fraud"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_names_a_backup_that_has_more_than_its_survivor() {
+    let site = Site::new();
+    let mut a = Cluster::lay_out(Options::one_node());
+    start(&mut a).await;
+    site.ok(&a, "account create --id ann").await;
+    a.kill(1);
+    let copy = format!("cp -r {} survivor", a.data_dir(1).display());
+    assert_eq!(site.shell(&a, &copy).await.code, Some(0));
+    start(&mut a).await;
+    let b = site.lay_out("first");
+    site.ok(&a, "account create --id bob\nbackup create first --key-file key")
+        .await;
+    a.kill(1);
+
+    let recover =
+        "holdfast recover survivor --config new.toml --replace --no-fence --accept-missing-erasures";
+    let said = site.shell(&b, recover).await.stderr;
+    assert!(
+        said.contains("but the backup") && said.contains("keeps those writes"),
+        "{said}"
+    );
+}

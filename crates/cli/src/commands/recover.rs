@@ -102,7 +102,9 @@ async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(
     data_dir::create(directory)?;
     let copied = engine.checkpoint(directory).await;
     copied.map_err(|error| {
-        let why = format!("{error}; after an interrupted recovery, use a new data directory");
+        let why = format!(
+            "{error}; start the node if an earlier recovery was completed, or else use a new data directory"
+        );
         with_advice(Failure::new(Exit::Conflict, why))
     })?;
     let made = Box::pin(prepared.carry_out(open_engine(directory).await?, &mut desk)).await;
@@ -170,7 +172,7 @@ fn confirmation(survivor: &Survivor) -> String {
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let list: Vec<String> = others.iter().map(u64::to_string).collect();
     format!(
-        "if all other members are lost for good, add --lost {}",
+        "if all other members are lost for good, add --lost {} with --replace, or with --copy for a test",
         list.join(",")
     )
 }

@@ -86,7 +86,7 @@ impl<'o> Asked<'o> {
                 other => other?,
             }
         }
-        if let Some(warning) = asked.archive_ahead().await? {
+        if let Some(warning) = asked.place_ahead().await? {
             around.note(warning);
         }
         asked.require_same_attempt()?;
@@ -266,7 +266,7 @@ impl<'o> Asked<'o> {
     }
 
     /// A warning if a survivor lacks writes that were certainly acknowledged.
-    async fn archive_ahead(&self) -> Result<Option<String>, BackupError> {
+    async fn place_ahead(&self) -> Result<Option<String>, BackupError> {
         let Origin::Survivor {
             cluster_id, survivor, ..
         } = &self.origin
@@ -285,6 +285,17 @@ impl<'o> Asked<'o> {
                     "warning: this node's log ends at entry {own}, but the archived log goes on until entry {}; \
                      `holdfast backup restore {}` keeps those writes",
                     end.last,
+                    place.shown()
+                )));
+            }
+            let backups = place.list().await?.into_iter().filter_map(|one| one.manifest);
+            let later = backups.filter(|one| one.cluster_id == *cluster_id && one.position().index > own);
+            if let Some(backup) = later.max_by_key(|one| one.position().index) {
+                return Ok(Some(format!(
+                    "warning: this node's log ends at entry {own}, but the backup {} goes on until entry {}; \
+                     `holdfast backup restore {}` keeps those writes",
+                    backup.name,
+                    backup.position().index,
                     place.shown()
                 )));
             }

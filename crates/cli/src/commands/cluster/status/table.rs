@@ -8,6 +8,17 @@ use crate::commands::cluster::membership::by_zone;
 use crate::commands::cluster::nodes::Found;
 use crate::terminal::output::{self, bytes};
 
+/// A warning if a node is not of this cluster, as when old nodes come back after a recovery.
+fn stranger(found: &Found, cluster_id: &str) -> Option<String> {
+    let other = &found.status.as_ref().ok()?.cluster_id;
+    (other != cluster_id).then(|| {
+        format!(
+            "\nwarning: the node at {} belongs to cluster {other}",
+            found.address
+        )
+    })
+}
+
 /// The table of the nodes, and notes below it.
 pub(super) fn text(all: &[Found]) -> String {
     let leader = leader(all);
@@ -45,6 +56,7 @@ pub(super) fn text(all: &[Found]) -> String {
                 "; this node is not a member yet. If it has been one, check its volume and node.data_dir",
             ),
         }
+        text.extend(all.iter().filter_map(|found| stranger(found, &status.cluster_id)));
     }
     if let Some(change) = any.and_then(|status| status.shards.first()?.membership_change.as_ref()) {
         text.push_str(&half_done(change));
@@ -281,6 +293,20 @@ mod tests {
         assert_eq!(lag(Some(2), &[progress(Some(1))]), "4711");
         assert_eq!(lag(Some(2), &[progress(None)]), "-");
         assert_eq!(lag(Some(3), &[progress(Some(1))]), "-");
+    }
+
+    #[test]
+    fn a_node_of_another_cluster_is_named() {
+        let text = text(&["a", "b"].map(|id| Found {
+            address: format!("{id}:1"),
+            node_id: Some(1),
+            status: Ok(v1::GetStatusResponse {
+                cluster_id: id.into(),
+                ..Default::default()
+            }),
+        }));
+        assert!(text.contains("b:1 belongs to cluster b"), "{text}");
+        assert!(!text.contains("belongs to cluster a"), "{text}");
     }
 
     #[test]
