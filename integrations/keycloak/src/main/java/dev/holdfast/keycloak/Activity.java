@@ -5,7 +5,9 @@ import dev.holdfast.v1.LoginActivity;
 import dev.holdfast.v1.RecordLoginRequest;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.EnumSet;
 import java.util.Map;
+import java.util.Set;
 import org.keycloak.Config;
 import org.keycloak.authentication.AuthenticatorUtil;
 import org.keycloak.events.Details;
@@ -23,7 +25,7 @@ import org.keycloak.storage.UserStorageProvider;
 
 /**
  * Records the logins that check no credential, so that retention spares people who are active. It
- * also tells {@link Defaults} when an administrator may have changed the default groups.
+ * also tells {@link Defaults} when an administrator may have changed the defaults.
  */
 public final class Activity implements EventListenerProviderFactory {
   private static final Map<EventType, String> METHODS =
@@ -38,6 +40,8 @@ public final class Activity implements EventListenerProviderFactory {
           "token_exchange",
           EventType.AUTHREQID_TO_TOKEN,
           "backchannel");
+  private static final Set<ResourceType> WITH_DEFAULTS =
+      EnumSet.of(ResourceType.GROUP, ResourceType.REALM, ResourceType.REQUIRED_ACTION);
 
   @Override
   public EventListenerProvider create(KeycloakSession session) {
@@ -58,7 +62,7 @@ public final class Activity implements EventListenerProviderFactory {
       public void onEvent(AdminEvent event, boolean withRepresentation) {
         ResourceType type = event.getResourceType();
         RealmModel realm = session.realms().getRealm(event.getRealmId());
-        if (realm != null && (type == ResourceType.GROUP || type == ResourceType.REALM)) {
+        if (realm != null && WITH_DEFAULTS.contains(type)) {
           realm
               .getStorageProviders(UserStorageProvider.class)
               .filter(model -> HoldfastProviderFactory.ID.equals(model.getProviderId()))

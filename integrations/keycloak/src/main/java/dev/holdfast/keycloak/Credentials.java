@@ -27,6 +27,7 @@ import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.ModelException;
 import org.keycloak.models.ModelValidationException;
 import org.keycloak.models.RealmModel;
+import org.keycloak.models.credential.PasswordCredentialModel;
 import org.keycloak.policy.PasswordPolicyManagerProvider;
 import org.keycloak.policy.PolicyError;
 
@@ -176,6 +177,9 @@ final class Credentials extends UserCredentialManager {
       }
       CredentialModel row = super.createStoredCredential(model);
       rows.add(row);
+      if (!PasswordCredentialModel.PASSWORD_HISTORY.equals(row.getType())) {
+        user.noteIfMerged(MergeNotes.factor(row.getId()));
+      }
       return row;
     }
     CredentialModel created = model.shallowClone();
@@ -201,6 +205,7 @@ final class Credentials extends UserCredentialManager {
       if (stored.hasPasskey()) {
         logins.useKey(model.getId(), stored.getPasskey().getSignCount());
       } else {
+        user.noteIfMerged(MergeNotes.factor(model.getId()));
         vault.replace(model.getId(), "", stored);
       }
     }
@@ -308,8 +313,11 @@ final class Credentials extends UserCredentialManager {
   private String store(Credential stored) {
     try {
       if (!stored.hasPasswordHash()) {
-        return vault.add(stored);
+        String id = vault.add(stored);
+        user.noteIfMerged(MergeNotes.factor(id));
+        return id;
       }
+      user.noteIfMerged(MergeNotes.password(stored));
       Optional<String> old =
           vault.known().stream()
               .filter(Credential::hasPasswordHash)

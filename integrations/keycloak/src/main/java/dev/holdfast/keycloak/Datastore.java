@@ -1,11 +1,16 @@
 package dev.holdfast.keycloak;
 
+import java.io.InputStream;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.ModelException;
+import org.keycloak.models.RealmModel;
 import org.keycloak.models.UserProvider;
+import org.keycloak.partialimport.PartialImportResults;
 import org.keycloak.storage.DatastoreProvider;
+import org.keycloak.storage.ExportImportManager;
 import org.keycloak.storage.datastore.DefaultDatastoreProvider;
 import org.keycloak.storage.datastore.DefaultDatastoreProviderFactory;
+import org.keycloak.storage.datastore.DefaultExportImportManager;
 
 /** Keycloak's own datastore, with {@link Users} in place of its manager of users. */
 public final class Datastore extends DefaultDatastoreProviderFactory {
@@ -17,6 +22,17 @@ public final class Datastore extends DefaultDatastoreProviderFactory {
       @Override
       public UserProvider userStorageManager() {
         return users;
+      }
+
+      @Override
+      public ExportImportManager getExportImportManager() {
+        return new DefaultExportImportManager(session) {
+          @Override
+          public PartialImportResults partialImportRealm(RealmModel realm, InputStream body) {
+            session.setAttribute(Users.IMPORTING, true);
+            return super.partialImportRealm(realm, body);
+          }
+        };
       }
     };
   }

@@ -13,31 +13,34 @@ import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.keycloak.models.GroupModel;
+import org.keycloak.models.RequiredActionProviderModel;
 
 /**
- * Grants the realm's default role and groups once, as they were when the account was created.
+ * Grants the default role, groups and required actions once, as of the account's creation.
  *
  * <p>Other programs create accounts, too, and Keycloak may first see one years later. So the
  * provider notes from when to when each group was a default. Its first note has no beginning:
- * accounts that are older than that get the groups of that moment.
+ * accounts that are older than that get the groups of that moment. They get no actions, because
+ * they may have finished them already.
  */
 record Defaults(Rows rows) {
   /** Present once a user has got the defaults, or an import has said which of them it has. */
   private static final String GRANTED = "no-defaults";
 
-  private static final String PERIODS = "default-groups";
+  private static final String GROUPS = "default-groups";
+  private static final String ACTIONS = "default-actions";
 
   /** Shows that the notes have begun, even if the realm has no default group. */
   private static final Period BEGUN = new Period("-", 0, 0);
 
-  private record Period(String groupId, long fromMs, long untilMs) {
+  private record Period(String id, long fromMs, long untilMs) {
     static Period of(String text) {
       String[] parts = text.split(" ", 3);
       return new Period(parts[2], Long.parseLong(parts[0]), Long.parseLong(parts[1]));
     }
 
     String text() {
-      return fromMs + " " + untilMs + " " + groupId;
+      return fromMs + " " + untilMs + " " + id;
     }
 
     boolean isOpen() {
@@ -45,25 +48,29 @@ record Defaults(Rows rows) {
     }
   }
 
-  /** Notes which groups have begun or ceased to be defaults since the last call. */
+  /** Notes which groups and actions have begun or ceased to be defaults since the last call. */
   void observe() {
-    List<Period> old = periods();
     long nowMs = System.currentTimeMillis();
-    Set<String> current =
-        rows.realm().getDefaultGroupsStream().map(GroupModel::getId).collect(Collectors.toSet());
+    observe(GROUPS, rows.realm().getDefaultGroupsStream().map(GroupModel::getId), 0, nowMs);
+    observe(ACTIONS, currentActions(), nowMs, nowMs);
+  }
+
+  private void observe(String note, Stream<String> ids, long firstFromMs, long nowMs) {
+    List<Period> old = periods(note);
+    Set<String> current = ids.collect(Collectors.toSet());
     List<Period> periods = new ArrayList<>(old.isEmpty() ? List.of(BEGUN) : old);
     periods.replaceAll(
         one ->
-            one.isOpen() && !current.contains(one.groupId())
-                ? new Period(one.groupId(), one.fromMs(), nowMs)
+            one.isOpen() && !current.contains(one.id())
+                ? new Period(one.id(), one.fromMs(), nowMs)
                 : one);
     for (String id : current) {
-      if (old.stream().noneMatch(one -> one.isOpen() && one.groupId().equals(id))) {
-        periods.add(new Period(id, old.isEmpty() ? 0 : nowMs, Long.MAX_VALUE));
+      if (old.stream().noneMatch(one -> one.isOpen() && one.id().equals(id))) {
+        periods.add(new Period(id, old.isEmpty() ? firstFromMs : nowMs, Long.MAX_VALUE));
       }
     }
     if (!periods.equals(old)) {
-      rows.setNote(rows.ownId(), PERIODS, periods.stream().map(Period::text).toList());
+      rows.setNote(rows.ownId(), note, periods.stream().map(Period::text).toList());
     }
   }
 
@@ -81,6 +88,9 @@ record Defaults(Rows rows) {
     if (areDue(userId)) {
       rows.grant(userId, rows.realm().getDefaultRole());
       groups(account).toList().forEach(group -> rows.grant(userId, group));
+      for (String action : actions(account).toList()) {
+        rows.tables().addRequiredAction(rows.realm(), userId, action);
+      }
       end(userId);
     }
   }
@@ -91,15 +101,34 @@ record Defaults(Rows rows) {
     if (account.getName().isEmpty()) {
       return rows.realm().getDefaultGroupsStream();
     }
-    List<Period> periods = periods().stream().filter(one -> !one.equals(BEGUN)).toList();
+    return atCreation(GROUPS, account).map(rows.realm()::getGroupById).filter(Objects::nonNull);
+  }
+
+  private Stream<String> actions(AccountOrBuilder account) {
+    if (account.getName().isEmpty()) {
+      return currentActions();
+    }
+    return new ImportedRoles(rows, account).isFromKeycloak()
+        ? Stream.empty()
+        : atCreation(ACTIONS, account);
+  }
+
+  private Stream<String> currentActions() {
+    return rows.realm()
+        .getRequiredActionProvidersStream()
+        .filter(action -> action.isEnabled() && action.isDefaultAction())
+        .map(RequiredActionProviderModel::getAlias);
+  }
+
+  private Stream<String> atCreation(String note, AccountOrBuilder account) {
+    List<Period> periods = periods(note).stream().filter(one -> !one.equals(BEGUN)).toList();
     if (periods.isEmpty()) {
       return Stream.empty();
     }
     long createdMs = createdMs(account);
     return periods.stream()
         .filter(one -> one.fromMs() <= createdMs && createdMs < one.untilMs())
-        .map(one -> rows.realm().getGroupById(one.groupId()))
-        .filter(Objects::nonNull);
+        .map(Period::id);
   }
 
   /** An import may bring an earlier time of creation, so the history counts while it lasts. */
@@ -120,7 +149,7 @@ record Defaults(Rows rows) {
     return Values.instant(time).toEpochMilli();
   }
 
-  private List<Period> periods() {
-    return rows.note(rows.ownId(), PERIODS).stream().distinct().map(Period::of).toList();
+  private List<Period> periods(String note) {
+    return rows.note(rows.ownId(), note).stream().distinct().map(Period::of).toList();
   }
 }

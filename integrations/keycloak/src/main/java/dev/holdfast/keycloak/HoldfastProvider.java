@@ -91,10 +91,6 @@ public final class HoldfastProvider
     // Keycloak does all this only for the users that it stores itself.
     user.setEnabled(false);
     new Defaults(user.rows).grant(account);
-    realm
-        .getRequiredActionProvidersStream()
-        .filter(action -> action.isEnabled() && action.isDefaultAction())
-        .forEach(action -> user.addRequiredAction(action.getAlias()));
     users.put(user.accountId(), user);
     return user;
   }
@@ -240,7 +236,10 @@ public final class HoldfastProvider
 
   /** Null unless the account is active or suspended. */
   HoldfastUser user(RealmModel realm, Optional<Account> found) {
+    MergeNotes notes = new MergeNotes(new Rows(this, realm));
     return found
+        .filter(HoldfastProvider::isUser)
+        .map(one -> users.containsKey(one.getAccountId()) ? one : notes.settle(one))
         .filter(HoldfastProvider::isUser)
         .map(
             account ->
@@ -252,7 +251,7 @@ public final class HoldfastProvider
 
   private static HoldfastUser guarded(HoldfastUser user) {
     if (user.exists()) {
-      new Sessions(user.rows, user.account()).guardLogin();
+      new Sessions(user.rows, user.account()).guardLogin(user);
     }
     return user;
   }

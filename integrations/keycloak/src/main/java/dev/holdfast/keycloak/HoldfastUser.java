@@ -10,11 +10,15 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.function.BiFunction;
 import java.util.stream.Stream;
+import org.keycloak.common.util.Time;
 import org.keycloak.models.GroupModel;
+import org.keycloak.models.MembershipMetadata;
+import org.keycloak.models.ModelValidationException;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.RoleModel;
 import org.keycloak.models.SubjectCredentialManager;
 import org.keycloak.models.credential.PasswordCredentialModel;
+import org.keycloak.representations.idm.MembershipType;
 import org.keycloak.storage.ReadOnlyException;
 
 /** An account as a user of Keycloak, for one request: whether it may log in, and as what. */
@@ -24,7 +28,8 @@ final class HoldfastUser extends AccountAdapter {
   private static final String LOCK = "login_failures";
 
   /** The restrictions that an administrator of Keycloak may lift. An import sets the last. */
-  private static final Set<String> LIFTABLE = Set.of(RESTRICTION, LOCK, "disabled");
+  private static final Set<String> LIFTABLE =
+      Set.of(RESTRICTION, LOCK, MergeNotes.RESTRICTION, "disabled");
 
   /** The attribute in which an import leaves the required actions. */
   private static final String ACTIONS = "required_actions";
@@ -44,6 +49,8 @@ final class HoldfastUser extends AccountAdapter {
   /** Whether reading this user has ended a session, which the request may have read before. */
   private boolean hasLostSession;
 
+  private final long readMs = Time.currentTimeMillis();
+  private boolean mayIssueLinks;
   private List<String> userIds;
   private Credentials credentials;
   private boolean isLoggingIn;
@@ -77,6 +84,20 @@ final class HoldfastUser extends AccountAdapter {
       userIds = rows.userIds(account());
     }
     return userIds;
+  }
+
+  void noteIfMerged(String change) {
+    new MergeNotes(rows).add(userIds(), change);
+  }
+
+  /** Keycloak reads the address before it issues a link. */
+  @Override
+  public String getEmail() {
+    if (!mayIssueLinks) {
+      new Sessions(rows, account()).awaitValidLinks(readMs);
+      mayIssueLinks = true;
+    }
+    return super.getEmail();
   }
 
   Credentials credentials() {
@@ -145,12 +166,26 @@ final class HoldfastUser extends AccountAdapter {
   }
 
   @Override
+  public void addRequiredAction(RequiredAction action) {
+    addRequiredAction(action.name());
+  }
+
+  @Override
+  public void addRequiredAction(String action) {
+    noteIfMerged(MergeNotes.action(action));
+    super.addRequiredAction(action);
+  }
+
+  @Override
   public void removeRequiredAction(RequiredAction action) {
     removeRequiredAction(action.name());
   }
 
   @Override
   public void removeRequiredAction(String action) {
+    if (userIds().size() > 1 && getRequiredActionsStream().toList().contains(action)) {
+      noteIfMerged(MergeNotes.action(action));
+    }
     userIds().forEach(id -> rows.tables().removeRequiredAction(realm, id, action));
     List<String> presumed = presumedActions();
     if (presumed.contains(action)) {
@@ -195,6 +230,19 @@ final class HoldfastUser extends AccountAdapter {
             ofAll(rows.tables()::getGroupsStream),
             defaults.areDue(getId()) ? defaults.groups(account()) : Stream.empty())
         .distinct();
+  }
+
+  /** Keycloak would store a managed member as unmanaged, which outlasts its organization. */
+  @Override
+  public void joinGroup(GroupModel group, MembershipMetadata membership) {
+    if (membership != null && membership.getMembershipType() == MembershipType.MANAGED) {
+      String why = "An account in Holdfast cannot be a managed member of an organization.";
+      LOG.log(Level.WARNING, getId() + " is refused: " + why);
+      // A login flow catches the exception, and would still create the account.
+      session.getTransactionManager().setRollbackOnly();
+      throw new ModelValidationException(why);
+    }
+    joinGroup(group);
   }
 
   @Override

@@ -1,7 +1,7 @@
 package dev.holdfast.keycloak;
 
 import dev.holdfast.Values;
-import dev.holdfast.v1.Account;
+import dev.holdfast.v1.AccountOrBuilder;
 import java.time.DateTimeException;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -27,7 +27,7 @@ import org.keycloak.models.utils.KeycloakModelUtils;
  * time that an administrator of Keycloak has set. The time of an attribute proves nothing, because
  * a restoring import can choose it.
  */
-record ImportedRoles(Rows rows, Account account) {
+record ImportedRoles(Rows rows, AccountOrBuilder account) {
   static final String SETTING = "imported_until";
 
   private static final String REALM_ROLES = "realm_roles";
@@ -96,8 +96,11 @@ record ImportedRoles(Rows rows, Account account) {
 
   /** An export names the default role and groups, too, if the user has them. */
   boolean replaceDefaults() {
-    return trustedUntil(rows.provider().model).isPresent()
-        && entries().stream().anyMatch(ImportedRoles::isRealmRole);
+    return trustedUntil(rows.provider().model).isPresent() && isFromKeycloak();
+  }
+
+  boolean isFromKeycloak() {
+    return entries().stream().anyMatch(ImportedRoles::isRealmRole);
   }
 
   private Void grant(Rows own, Map<Entry, Object> due) {

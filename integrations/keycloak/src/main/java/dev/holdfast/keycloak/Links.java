@@ -32,7 +32,8 @@ record Links(HoldfastProvider provider, RealmModel realm) {
   HoldfastUser owner(FederatedIdentityModel link) {
     String id = holder(link);
     HoldfastUser user = id == null || isTokenOnly(id, link) ? null : provider.survivor(realm, id);
-    return user != null
+    // Reading the user removes the links of an undone merge.
+    return user != null && id.equals(holder(link))
         ? user
         : provider.user(
             realm, provider.owner(EXTERNAL, issuer(link.getIdentityProvider()), link.getUserId()));

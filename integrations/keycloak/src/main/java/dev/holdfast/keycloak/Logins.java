@@ -126,6 +126,10 @@ final class Logins {
   }
 
   private void rehash(String password, Credential old) {
+    // An undo would not recognize the new hash.
+    if (new MergeNotes(user.rows).has(user.getId(), MergeNotes.password(old))) {
+      return;
+    }
     var fresh = Credential.newBuilder().setDisplayName(old.getDisplayName());
     fresh.getPasswordHashBuilder().setHash(Passwords.hash(password));
     try {

@@ -33,8 +33,8 @@ import org.keycloak.storage.federated.UserFederatedStorageProvider;
 /**
  * What Keycloak's tables have about accounts: roles, groups, links and the provider's own notes.
  *
- * <p>Only a purge deletes rows, and a merge moves none. A survivor also uses the rows of the
- * accounts that were merged into it, so an undone merge or deletion needs no repair.
+ * <p>A deletion keeps the rows, and a merge moves none. A survivor also uses the rows of the
+ * accounts that were merged into it, so an undo has to repair only what {@link MergeNotes} lists.
  */
 record Rows(HoldfastProvider provider, RealmModel realm) {
   /** Notes are attributes that Keycloak's forms and API neither show nor change. */
@@ -61,6 +61,13 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
 
   List<String> note(String userId, String name) {
     return tables().getAttributes(realm, userId).getOrDefault(NOTE + name, List.of());
+  }
+
+  /** The values of all notes whose name has this prefix. */
+  Stream<String> notes(String userId, String prefix) {
+    return tables().getAttributes(realm, userId).entrySet().stream()
+        .filter(one -> one.getKey().startsWith(NOTE + prefix))
+        .flatMap(one -> one.getValue().stream());
   }
 
   void setNote(String userId, String name, List<String> values) {

@@ -1,5 +1,6 @@
 package dev.holdfast.keycloak;
 
+import jakarta.ws.rs.core.Response;
 import java.util.Locale;
 import java.util.Objects;
 import java.util.Optional;
@@ -14,6 +15,7 @@ import org.keycloak.models.RealmModel;
 import org.keycloak.models.RoleModel;
 import org.keycloak.models.UserModel;
 import org.keycloak.models.cache.CachedUserModel;
+import org.keycloak.services.ErrorResponse;
 import org.keycloak.storage.StorageId;
 import org.keycloak.storage.UserStorageManager;
 import org.keycloak.storage.UserStorageUtil;
@@ -27,6 +29,9 @@ import org.keycloak.utils.StreamsUtil;
  * are not affected.
  */
 final class Users extends UserStorageManager {
+  /** Marks the session of a partial import. */
+  static final String IMPORTING = "holdfast.importing";
+
   Users(KeycloakSession session) {
     super(session);
   }
@@ -84,6 +89,12 @@ final class Users extends UserStorageManager {
   /** The rows stay until the purge, because a deletion can be undone or be under a legal hold. */
   @Override
   public boolean removeUser(RealmModel realm, UserModel user) {
+    // The import would delete the account, and put a user into Keycloak's own tables.
+    if (session.getAttribute(IMPORTING) != null && account(realm, user).isPresent()) {
+      throw ErrorResponse.error(
+          "A partial import cannot overwrite " + user.getUsername() + ". Use `holdfast import`.",
+          Response.Status.BAD_REQUEST);
+    }
     return account(realm, user)
         .filter(HoldfastUser::exists)
         .map(own -> own.rows.provider().removeUser(realm, own))
@@ -140,6 +151,7 @@ final class Users extends UserStorageManager {
 
   @Override
   public void addFederatedIdentity(RealmModel realm, UserModel user, FederatedIdentityModel link) {
+    account(realm, user).ifPresent(own -> own.noteIfMerged(MergeNotes.link(link)));
     providers(realm).forEach(provider -> new Links(provider, realm).makeRoom(user.getId(), link));
     super.addFederatedIdentity(realm, user, link);
   }

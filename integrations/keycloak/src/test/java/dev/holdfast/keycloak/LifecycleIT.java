@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.holdfast.Accounts;
 import dev.holdfast.Values;
 import dev.holdfast.testing.Processes;
@@ -38,6 +39,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 class LifecycleIT {
   private static Keycloak keycloak;
   private static Realm realm;
+  private static Realm unfollowed;
   private static Accounts accounts;
 
   @BeforeAll
@@ -45,6 +47,10 @@ class LifecycleIT {
     keycloak = Keycloak.shared();
     realm = Realm.of("held", true);
     accounts = realm.holdfast().accounts();
+    unfollowed = new Realm(keycloak, "unfollowed", "unfollowed");
+    keycloak.cluster.command("realm", "create", "unfollowed");
+    unfollowed.create(List.of());
+    unfollowed.admin("POST", "/components", keycloak.component("unfollowed", "login.internal"));
   }
 
   @AfterAll
@@ -125,11 +131,6 @@ class LifecycleIT {
   @ValueSource(strings = {"held", "unfollowed"})
   void undoingAMergeEndsTheSessionsOfTheSurvivor(String name) throws Exception {
     Realm shop = new Realm(keycloak, name, name);
-    if (!shop.equals(realm)) {
-      keycloak.cluster.command("realm", "create", name);
-      shop.create(List.of());
-      shop.admin("POST", "/components", keycloak.component(name, "login.internal"));
-    }
     shop.load(user("stranger"), user("owner", "credentials", List.of()));
     List<Callable<Callable<String>>> ways =
         List.of(
@@ -160,6 +161,139 @@ class LifecycleIT {
     shop.admin("PUT", shop.path("owner") + "/reset-password", Map.of("value", "second"));
     assertEquals("in", shop.refresh(shop.tokens("owner", "second")));
     assertEquals("in", shop.refresh(shop.tokens("stranger", PASSWORD)));
+  }
+
+  @Test
+  void undoingAMergeEndsTheConfirmationOfASocialLink() throws Exception {
+    unfollowed.load(user("vouched"), user("voucher"));
+    Realm.link("vouched");
+    unfollowed.command("account", "merge", "vouched", "voucher");
+    unfollowed.social("vouched").submit("submitAction", "linkAccount");
+    Visit mail = new Visit().open(keycloak.mailbox.links.get("vouched@example.com"));
+    assertEquals("info", mail.open(mail.document().select("a[href*=key]").attr("href")).page());
+    unfollowed.command("account", "unmerge", "voucher");
+    assertEquals("idp-link-confirm", unfollowed.social("vouched").page());
+  }
+
+  @Test
+  void undoingAMergeEndsMailedLinks() throws Exception {
+    Realm shop = unfollowed;
+    changeAction("UPDATE_EMAIL", Map.of("enabled", true, "config", Map.of("verifyEmail", "true")));
+    shop.load(user("mailed"), user("mailer"));
+    shop.command("account", "merge", "mailed", "mailer");
+    shop.form("mailer", PASSWORD, "&kc_action=UPDATE_EMAIL").submit("email", "taken@example.com");
+    shop.admin("PUT", shop.path("mailed") + "/execute-actions-email", List.of("UPDATE_PASSWORD"));
+    var old = Map.copyOf(keycloak.mailbox.links);
+    shop.command("account", "unmerge", "mailer");
+    assertEquals("update-password", shop.reset("mailed").page());
+    for (String address : List.of("taken@example.com", "mailed@example.com")) {
+      assertEquals("error", new Visit().open(old.get(address)).page(), address);
+    }
+    assertEquals(Optional.empty(), shop.holdfast().accounts().lookup("taken@example.com"));
+    changeAction("UPDATE_EMAIL", Map.of("enabled", false));
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"held", "unfollowed"})
+  void whatWasAddedDuringAMergeAdmitsNobodyAfterTheUndo(String name) throws Exception {
+    Realm shop = new Realm(keycloak, name, name);
+    shop.load(user("host", "credentials", List.of(hash(PASSWORD), app("totp"))), user("guest"));
+    String host = shop.path("host");
+    String google = "/federated-identity/google";
+    shop.admin("POST", shop.path("guest") + google, Realm.link("before-" + name).get(0));
+    var before = shop.admin("GET", host + "/credentials", "").findValuesAsText("id");
+    shop.load(user("lodger"));
+    shop.command("account", "merge", "host", "lodger");
+    shop.admin("POST", host + google, Realm.link("during-" + name).get(0));
+    shop.command("account", "merge", "host", "guest");
+    shop.admin("PUT", host, Map.of("credentials", List.of(app("hotp"))));
+    shop.admin("PUT", host + "/reset-password", Map.of("value", "shared"));
+    assertEquals(3, shop.admin("GET", host + "/credentials", "").size());
+    assertEquals("in", shop.social("during-" + name).page());
+    assertEquals("otp", shop.form("host", "shared", "").page());
+
+    shop.command("account", "unmerge", "lodger");
+    // The link is unknown, so this login creates an account.
+    shop.social("during-" + name);
+    assertTrue(shop.holdfast().accounts().lookup("during-" + name).isPresent());
+    assertEquals(
+        List.of("before-" + name),
+        shop.admin("GET", host + "/federated-identity", "").findValuesAsText("userName"));
+    assertEquals("login", shop.form("host", "shared", "").page());
+    assertEquals(before, shop.admin("GET", host + "/credentials", "").findValuesAsText("id"));
+    shop.admin("PUT", host + "/reset-password", Map.of("value", "own"));
+    assertEquals("otp", shop.form("host", "own", "").page());
+  }
+
+  @Test
+  void anUndoGivesBothAccountsTheActionsAndWeakensNoLogin() throws Exception {
+    Realm shop = unfollowed;
+    shop.load(user("keeper", "credentials", List.of()), user("leaver"));
+    shop.admin("PUT", shop.path("leaver"), Map.of("requiredActions", List.of("CONFIGURE_TOTP")));
+    String keeper = shop.path("keeper");
+    shop.command("account", "merge", "keeper", "leaver");
+    Visit setUp = shop.form("leaver");
+    String secret = setUp.document().select("#totpSecret").val();
+    assertEquals("in", setUp.submit("totp", code(secret, 0), "userLabel", "phone").page());
+    shop.admin("PUT", keeper + "/reset-password", Map.of("value", "brief", "temporary", true));
+    shop.command("account", "unmerge", "leaver");
+    for (String name : List.of("leaver", "keeper")) {
+      assertEquals(Set.of("CONFIGURE_TOTP", "UPDATE_PASSWORD"), actions(name), name);
+      assertEquals("login", shop.form(name, "brief", "").page(), name);
+    }
+    assertEquals(0, shop.admin("GET", keeper + "/credentials", "").size());
+    assertFalse(shop.admin("GET", keeper, "").get("enabled").asBoolean());
+    shop.admin("PUT", keeper, Map.of("enabled", true));
+    assertTrue(shop.admin("GET", keeper, "").get("enabled").asBoolean());
+  }
+
+  @Test
+  void defaultActionsApplyAsOfTheCreationOfAnAccount() throws Exception {
+    Accounts others = unfollowed.holdfast().accounts();
+    others.create("sooner", draft -> draft.username("sooner"));
+    changeAction("CONFIGURE_TOTP", Map.of("defaultAction", true));
+    others.create("meanwhile", draft -> draft.username("meanwhile"));
+    unfollowed.load(user("moved", "realmRoles", List.of("-")));
+    assertEquals(Set.of(), actions("sooner"));
+    changeAction("CONFIGURE_TOTP", Map.of("defaultAction", false));
+    assertEquals(Set.of(), actions("moved"));
+    assertEquals(Set.of("CONFIGURE_TOTP"), actions("meanwhile"));
+    unfollowed.admin("PUT", unfollowed.path("meanwhile"), Map.of("requiredActions", List.of()));
+    assertEquals(Set.of(), actions("meanwhile"));
+  }
+
+  @Test
+  void anOrganizationGetsNoManagedMember() throws Exception {
+    Realm firm = Realm.of("firm", true);
+    firm.admin("PUT", "", Map.of("organizationsEnabled", true));
+    var domains = List.of(Map.of("name", "example.com"));
+    firm.admin("POST", "/organizations", Map.of("name", "team", "domains", domains));
+    String team = "/organizations/" + firm.admin("GET", "/organizations", "").at("/0/id").asText();
+    firm.admin("POST", team + "/identity-providers", "google");
+    Realm.link("managed");
+    assertEquals("error", firm.social("managed").page());
+    assertTrue(keycloak.log().contains("cannot be a managed member"));
+    assertEquals(Optional.empty(), firm.holdfast().accounts().lookup("managed"));
+    firm.load(user("unmanaged"));
+    firm.admin("POST", team + "/members", "f:firm:unmanaged");
+    assertEquals("in", firm.grant("unmanaged", PASSWORD));
+  }
+
+  @Test
+  void aPartialImportOverwritesNoAccount() throws Exception {
+    realm.load(user("kept"));
+    var body = Map.of("ifResourceExists", "OVERWRITE", "users", List.of(user("kept")));
+    assertTrue(realm.refusal("POST", "/partialImport", body).contains("holdfast import"));
+    assertEquals("in", realm.grant("kept", PASSWORD));
+  }
+
+  @Test
+  void disablingOutlastsATimedRestriction() throws Exception {
+    realm.load(user("paused"));
+    realm.command("account", "restrict", "paused", "fraud", "--for", "1d");
+    realm.admin("PUT", realm.path("paused"), Map.of("enabled", false));
+    accounts.unrestrict("paused", "fraud");
+    assertEquals("refused", realm.grant("paused", PASSWORD));
   }
 
   /** Release 0.4.0 gave these users the current default groups, and no rows. */
@@ -488,6 +622,18 @@ class LifecycleIT {
         realm
             .refusal("PUT", "/components/held", keycloak.component("held", "reader.internal"))
             .contains("ROLE_MISSING"));
+  }
+
+  private static void changeAction(String alias, Map<String, ?> fields) throws Exception {
+    String path = "/authentication/required-actions/" + alias;
+    ObjectNode action = (ObjectNode) unfollowed.admin("GET", path, "");
+    fields.forEach(action::putPOJO);
+    unfollowed.admin("PUT", path, action);
+  }
+
+  private static Set<String> actions(String name) throws Exception {
+    JsonNode actions = unfollowed.admin("GET", unfollowed.path(name), "").get("requiredActions");
+    return Set.of(Keycloak.JSON.treeToValue(actions, String[].class));
   }
 
   private static Callable<String> refreshing(Realm realm, JsonNode tokens) {
