@@ -15,6 +15,7 @@ mod fates;
 mod in_realm;
 mod losses;
 mod merges;
+mod rescues;
 mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,7 @@ use holdfast_types::{
 use self::fates::{Fates, name_of, subjects};
 use self::in_realm::{InRealm, Step};
 pub use self::losses::{Loss, losses};
+pub(crate) use self::rescues::{Outlook, Rescue};
 
 /// The most decisions in one row of the audit log, or in one change of the ledger.
 const DECISIONS_AT_ONCE: usize = 500;
@@ -50,6 +52,8 @@ pub(crate) struct Erasing<'e> {
     pub(crate) later: &'e Later,
     /// The names of the accounts and realms that stay although they were deleted or purged.
     pub(crate) spared: &'e BTreeSet<String>,
+    /// Those whose erasure was taken out of `later`.
+    pub(crate) rescues: &'e [Rescue],
     /// For how long nothing is purged and no rule for retention applies, in milliseconds.
     pub(crate) pause_ms: u64,
     /// Who has accepted gaps or spared accounts, and why.
@@ -191,7 +195,7 @@ impl Erasing<'_> {
         self.pause(state, &mut repeated).await?;
         // What was spared is news to the related clusters, so it goes into the new ledger's files.
         let inherited = ledger::last(&*state.view())?;
-        self.note_spared(state, &all).await?;
+        self.note_spared(state).await?;
         let mut stages = ledger::stages(&*state.view())?;
         let paused_until = if self.pause_ms > 0 {
             self.now.plus(self.pause_ms).0
@@ -226,7 +230,7 @@ impl Erasing<'_> {
             | Erasure::Spared(_) => Feature::RequestsInLedger,
             _ => Feature::Erasures,
         });
-        let has_decisions = self.pause_ms > 0 || !self.spared.is_empty();
+        let has_decisions = self.pause_ms > 0 || !self.spared.is_empty() || !self.rescues.is_empty();
         of_entries
             .chain(has_decisions.then_some(Feature::RequestsInLedger))
             .max()
@@ -306,11 +310,7 @@ impl Erasing<'_> {
         Ok(())
     }
 
-    async fn note_spared(
-        &self,
-        state: &mut Amending,
-        realms: &[Arc<Versioned<Realm>>],
-    ) -> Result<(), Failed> {
+    async fn note_spared(&self, state: &mut Amending) -> Result<(), Failed> {
         // These entries must sort after those that they overrule, even if this clock is behind.
         let newest = self
             .later
@@ -318,11 +318,15 @@ impl Erasing<'_> {
             .last()
             .map(|entry| self.believed(entry.stamp.millis().plus(1)));
         let time = self.now.max(newest.unwrap_or_default());
-        for realm in realms {
-            let spared: Vec<_> = subjects(&realm.value, self.spared)
+        for realm in realms(&*state.view())? {
+            let mut spared: Vec<_> = subjects(&realm.value, self.spared)
                 .into_iter()
                 .map(Erasure::Spared)
                 .collect();
+            spared.extend(rescues::entries(
+                self.rescues,
+                &RowView::new(state.view(), realm.clone()),
+            )?);
             for some in spared.chunks(DECISIONS_AT_ONCE) {
                 let entries =
                     ledger::append(&*state.view(), some.iter().map(|one| (Some(&realm.value), one)))?;

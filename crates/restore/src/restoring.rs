@@ -10,7 +10,8 @@
 //!
 //! The ledger has the later erasures. The archived log has the later restrictions and changes of
 //! credentials: `log` reads it, `trail` keeps what it did to each account, and `findings` compares
-//! that with the restored state. `circle` leaves out the steps that the operator has spared.
+//! that with the restored state. `circle` and `standings` follow restrictions through merges and
+//! generations, and leave out the steps that the operator has spared.
 
 mod changes;
 mod circle;
@@ -23,6 +24,7 @@ mod plan;
 mod questions;
 mod report;
 mod secrets;
+mod standings;
 mod trail;
 
 use std::collections::BTreeSet;
@@ -44,7 +46,7 @@ pub use self::report::{Changes, Erased, Report};
 use self::secrets::Secrets;
 pub use self::secrets::open_keys;
 pub use self::trail::Author;
-use crate::erasing::Erasing;
+use crate::erasing::{Erasing, Rescue};
 use crate::restore;
 
 const SHARD: ShardId = ShardId(0);
@@ -69,6 +71,7 @@ struct Copied {
 struct Judged {
     later: Later,
     spared: BTreeSet<String>,
+    rescues: Vec<Rescue>,
     secrets: Secrets,
 }
 
@@ -179,12 +182,14 @@ impl Restore<'_> {
         let order = self.asked.order;
         let mut later = self.asked.ledgers(Known::All, &**view).await?;
         let mut spared = order.spared.clone();
-        spared.extend(order.sparing.amend(view, reading.trail(), &mut later)?);
+        let (kept, rescues) = order.sparing.amend(view, reading.trail(), &mut later)?;
+        spared.extend(kept);
         let is_needed = self.asked.needs_secrets(&later) || !spared.is_empty();
         let judged = Judged {
             secrets: Secrets::of(&**view, order, is_needed).await?,
             later,
             spared,
+            rescues,
         };
         let wrong = self.erasing(&judged, around).wrongly_spared(view)?;
         let lines: Vec<_> = wrong
@@ -202,6 +207,7 @@ impl Restore<'_> {
             cluster_id: self.asked.origin.cluster_id(),
             later: &judged.later,
             spared: &judged.spared,
+            rescues: &judged.rescues,
             pause_ms: self.asked.order.pause_ms,
             actor: &self.asked.order.actor,
             decisions: &self.asked.decisions,
@@ -257,6 +263,7 @@ impl Restore<'_> {
                 paused_until: (order.pause_ms > 0).then(|| now.plus(order.pause_ms)),
                 secrets_given_up,
                 spared: judged.spared,
+                saved: judged.rescues.into_iter().map(|one| one.name).collect(),
                 gaps: judged.later.gaps,
             },
             changes,

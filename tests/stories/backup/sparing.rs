@@ -120,8 +120,8 @@ const HISTORIES: &[History] = &[
     ),
 ];
 
-async fn play(site: &Site, cluster: &Cluster, period: usize) {
-    for (id, history, _) in HISTORIES {
+async fn play(site: &Site, cluster: &Cluster, histories: &[History], period: usize) {
+    for (id, history, _) in histories {
         let changes = history.split('|').nth(period).unwrap().split(',');
         for (actor, words) in changes.filter_map(|change| change.trim().split_once(' ')) {
             let line = format!("account {} --actor {actor}", words.replace('@', id));
@@ -130,12 +130,16 @@ async fn play(site: &Site, cluster: &Cluster, period: usize) {
     }
 }
 
-async fn check(site: &Site, cluster: &Cluster, generation: usize) {
-    let ids = Vec::from_iter(HISTORIES.iter().map(|one| one.0));
+async fn check_fates(site: &Site, cluster: &Cluster, histories: &[History], generation: usize) {
+    let ids = Vec::from_iter(histories.iter().map(|one| one.0));
     let fates = site.fates(cluster, &ids).await;
-    let all = HISTORIES.iter().zip(fates);
+    let all = histories.iter().zip(fates);
     let wrong = Vec::from_iter(all.filter(|(one, fate)| one.2[generation] != fate));
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+async fn check(site: &Site, cluster: &Cluster, generation: usize) {
+    check_fates(site, cluster, HISTORIES, generation).await;
     let outdated = "suspended credentials_outdated -";
     let later = [FREE, "active -"][generation];
     assert_eq!(
@@ -163,11 +167,11 @@ async fn the_last_change_that_is_not_spared_counts() {
             .chain(["revoked", "parted", "moved", "elder", "twin", "apart", "both"]),
     );
     let mut a = site.production("place", &ids).await;
-    play(&site, &a, 0).await;
+    play(&site, &a, HISTORIES, 0).await;
     let merges = "account create --id first\naccount merge first parted\naccount create --id last\naccount create --id upper";
     site.ok(&a, merges).await;
     let moment = now().await;
-    play(&site, &a, 1).await;
+    play(&site, &a, HISTORIES, 1).await;
     site.revoke(&a, "first", "owner").await;
     site.ok(&a, "account unmerge parted\naccount merge last moved")
         .await;
@@ -199,7 +203,7 @@ async fn the_last_change_that_is_not_spared_counts() {
     .await;
     start(&mut b).await;
     check(&site, &b, 0).await;
-    play(&site, &b, 2).await;
+    play(&site, &b, HISTORIES, 2).await;
     for id in ["apart", "both"] {
         site.revoke(&b, id, "owner").await;
     }
@@ -213,4 +217,106 @@ async fn the_last_change_that_is_not_spared_counts() {
     check(&site, &c, 1).await;
     let plan = fs::read_to_string(site.path().join("second")).unwrap();
     assert!(!plan.contains("/other lifted"), "{plan}");
+}
+
+/// Here the third cluster goes back before all changes, and does not spare `j`.
+const FURTHER_BACK: &[History] = &[
+    ("good", "|| kim unrestrict @ fraud", [BANNED, FREE]),
+    ("crook", "| kim restrict @ fraud, lee merge good @ |", [BANNED; 2]),
+    ("late", "|| kim restrict @ fraud", [FREE, BANNED]),
+    ("bystander", "| lee merge late @ |", [FREE; 2]),
+    ("guilty", "| kim restrict @ fraud |", [BANNED; 2]),
+    (
+        "cleared",
+        "| lee merge guilty @ | kim unrestrict @ fraud",
+        [BANNED, FREE],
+    ),
+    (
+        "slipped",
+        "| lee merge guilty @ | undo unrestrict @ fraud",
+        [BANNED; 2],
+    ),
+    ("host", "||", [FREE; 2]),
+    (
+        "guest",
+        "kim restrict @ fraud, lee merge host @ | lee unmerge @ |",
+        [BANNED; 2],
+    ),
+    (
+        "back",
+        "kim restrict @ fraud | kim unrestrict @ fraud |",
+        [BANNED; 2],
+    ),
+    (
+        "pardoned",
+        "kim restrict @ fraud | kim unrestrict @ fraud | kim unrestrict @ fraud",
+        [BANNED, FREE],
+    ),
+    ("leaver", "||", [GONE; 2]),
+    (
+        "victim",
+        "| j merge leaver @, kim purge leaver --reason r |",
+        [FREE; 2],
+    ),
+    ("leaving", "||", [DELETED; 2]),
+    ("stranger", "| j merge leaving @, kim delete leaving |", [FREE; 2]),
+    ("hurried", "| kim delete @, j purge @ --reason r |", [DELETED; 2]),
+    ("whole", "||", [DELETED; 2]),
+    (
+        "part",
+        "| lee merge whole @, kim delete whole, j purge whole --reason r |",
+        [DELETED; 2],
+    ),
+    (
+        "returned",
+        "| kim delete @, j purge @ --reason r | kim undelete @",
+        [DELETED, FREE],
+    ),
+    (
+        "ended",
+        "| kim delete @, j purge @ --reason r | kim purge @ --reason r",
+        [DELETED, GONE],
+    ),
+    // Its survivor is new, takes its password, and gets another one in the second cluster.
+    ("moved", "kim create --id empty | lee merge empty @ |", [FREE; 2]),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn going_further_back_keeps_the_bans_and_the_people_of_the_replaced_cluster() {
+    let site = Site::new();
+    let ids = Vec::from_iter(FURTHER_BACK.iter().map(|one| one.0));
+    let mut a = site.production("place", &ids).await;
+    site.ok(&a, "purpose set ads\nconsent grant back ads --text-version 1")
+        .await;
+    let beginning = now().await;
+    play(&site, &a, FURTHER_BACK, 0).await;
+    let moment = now().await;
+    play(&site, &a, FURTHER_BACK, 1).await;
+    site.ok(&a, "consent withdraw back ads").await;
+    site.archived(&a, "place").await;
+    a.kill(1);
+
+    let restore = "backup restore place --config new.toml --replace --to-time";
+    let mut b = site.lay_out("place");
+    let lines = format!("{restore} {moment} --plan plan\n{restore} {moment} --spare-by-actor j --reason r");
+    let said = site.ok(&b, &lines).await;
+    assert!(said.contains("/victim is saved"), "{said}");
+    let plan = fs::read_to_string(site.path().join("plan")).unwrap();
+    assert_eq!(plan.matches("/back withdrawn").count(), 1, "{plan}");
+    start(&mut b).await;
+    check_fates(&site, &b, FURTHER_BACK, 0).await;
+    play(&site, &b, FURTHER_BACK, 2).await;
+    site.ok(&b, "credential add empty --kind password-hash --from BBBB")
+        .await;
+    site.archived(&b, "place").await;
+    b.kill(1);
+
+    let mut c = site.lay_out("place");
+    site.ok(
+        &c,
+        &format!("{restore} {beginning} --spare-by-actor undo --reason r"),
+    )
+    .await;
+    start(&mut c).await;
+    check_fates(&site, &c, FURTHER_BACK, 1).await;
 }

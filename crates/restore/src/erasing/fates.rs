@@ -173,14 +173,9 @@ impl Fates {
         fates
             .survivors
             .retain(|merged, _| !fates.merges.disputed.contains(merged));
-        let survivors = &fates.survivors;
-        for merged in survivors.keys().filter(|_| !planted!("merge-not-followed")) {
-            // Imported merges may form a circle.
-            let chain =
-                std::iter::successors(Some(merged), |one| survivors.get(*one)).take(survivors.len() + 1);
-            if let Some(last) = chain.last() {
-                fates.parts.entry(last.clone()).or_default().push(merged.clone());
-            }
+        for merged in fates.survivors.keys().filter(|_| !planted!("merge-not-followed")) {
+            let last = fates.last_survivor(merged).clone();
+            fates.parts.entry(last).or_default().push(merged.clone());
         }
         Ok(fates)
     }
@@ -340,6 +335,13 @@ impl Fates {
         self.all
             .iter()
             .filter_map(|(subject, fate)| Some((subject.as_ref()?, fate)))
+    }
+
+    /// The account that has taken this one over in the end, or else itself.
+    pub(super) fn last_survivor<'f>(&'f self, account: &'f AccountId) -> &'f AccountId {
+        let chain = std::iter::successors(Some(account), |one| self.survivors.get(*one));
+        // Imported merges may form a circle.
+        chain.take(self.survivors.len() + 1).last().unwrap_or(account)
     }
 
     /// This account, and those that were a part of it in the end.

@@ -65,7 +65,7 @@ fn loss(rows: &RowView, fates: &Fates, subject: &Subject) -> Result<Option<Loss>
 }
 
 /// Whether the state has more than a tombstone of this person.
-fn has_data(rows: &RowView, fates: &Fates, subject: &Subject) -> Result<bool, EngineError> {
+pub(super) fn has_data(rows: &RowView, fates: &Fates, subject: &Subject) -> Result<bool, EngineError> {
     for account in subject.iter().flat_map(|account| fates.person(account)) {
         if holdfast_accounts::find_person(rows, &account)?
             .is_some_and(|one| one.state() != AccountState::Deleted)

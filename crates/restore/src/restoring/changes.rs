@@ -13,7 +13,7 @@ use holdfast_storage::schema::ledger;
 use holdfast_types::{Millis, counted};
 
 use super::log::Log;
-use super::trail::Trail;
+use super::trail::{Start, Trail};
 use super::{Asked, Changes, Outcome, Surroundings, findings};
 use crate::erasing::Erasing;
 
@@ -25,6 +25,8 @@ pub(super) struct Reading<'a> {
     since: Millis,
     /// That of the state's cluster is the first.
     logs: Vec<Log<'a>>,
+    /// See [`Trail::starts`].
+    starts: Vec<Option<Start>>,
     /// `None`: no later entry is archived.
     trail: Option<Trail>,
     /// Why changes may be missing, apart from the flaws of the logs.
@@ -42,9 +44,13 @@ impl<'a> Reading<'a> {
             .iter()
             .filter(|id| kin.lineage.relatives.get(*id) != Some(&false));
         let mut logs = vec![Log::after(kin, state, position)];
+        let mut starts = Vec::new();
         for descent in successors.filter_map(|id| asked.generations.descent(id)) {
-            let parent = logs.iter().find(|log| log.cluster_id() == descent.from);
-            let fork = parent.map_or(since, |log| log.fork).min(descent.log_time);
+            let parent = logs.iter().position(|log| log.cluster_id() == descent.from);
+            let fork = parent.map_or(since, |log| logs[log].fork).min(descent.log_time);
+            let index = descent.log_index;
+            let parent = parent.filter(|log| *log > 0 || index > position.index);
+            starts.push(parent.map(|log| Start { log, index }));
             logs.push(Log::of_successor(kin, descent, fork));
         }
         Reading {
@@ -52,6 +58,7 @@ impl<'a> Reading<'a> {
             view,
             since,
             logs,
+            starts,
             trail: None,
             unknown: Vec::new(),
         }
@@ -74,6 +81,7 @@ impl<'a> Reading<'a> {
             None => {
                 let root = self.asked.order.root.keys.clone();
                 let mut trail = Trail::new(around.scratch()?, self.view.clone(), self.since, root).await?;
+                trail.starts.clone_from(&self.starts);
                 // A successor from an earlier moment may have the keys of the backup.
                 trail.open_keys(&self.asked.outline.meta).await?;
                 trail

@@ -2,7 +2,8 @@
 //!
 //! For each code, the last step that is not spared counts. A step on a survivor is also one on the
 //! accounts that were merged into it then. Accounts that are merged in the end share their
-//! restrictions. A merge that is spared has never happened.
+//! restrictions. A merge that is spared has never happened. A merge counts only in the
+//! generations that have it, and each generation begins with the restrictions of its moment.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Realm, Restriction};
 
 use super::Sparing;
-use super::trail::{Did, Step, Trail, lasts_as_long};
+use super::standings::{Standing, Standings};
+use super::trail::{Did, Start, Step, Trail, add_longer};
 
 /// The steps of an account, and of all that later merges connect with it.
 pub(super) struct Circle(BTreeMap<AccountId, Vec<Step>>);
@@ -47,35 +49,78 @@ impl Circle {
         self.0.values().flatten()
     }
 
-    /// The account, and those that it was merged into before the step with this number.
-    fn holders<'c>(&'c self, id: &'c AccountId, number: u64) -> impl Iterator<Item = &'c AccountId> {
-        let survivor = move |id: &&AccountId| {
-            let steps = self.steps_of(id).iter();
-            let merges = steps.filter(|step| matches!(step.did, Did::Merge(_) | Did::Unmerge(_)));
-            match merges.clone().rfind(|step| step.number < number) {
-                Some(last) => match &last.did {
-                    Did::Merge(survivor) if !last.is_spared => Some(survivor),
-                    _ => None,
-                },
-                // The restored state may have a merge.
-                None => match &merges.clone().next()?.did {
-                    Did::Unmerge(survivor) => Some(survivor),
-                    _ => None,
-                },
-            }
-        };
-        // Only a gap in the log can make a ring of merges.
-        std::iter::successors(Some(id), survivor).take(self.0.len())
+    /// The accounts in the restored state. `restored` reads their restrictions.
+    pub(super) fn first(
+        &self,
+        restored: impl Fn(&AccountId) -> Result<Vec<Restriction>, EngineError>,
+    ) -> Result<Standings, EngineError> {
+        let mut first = Standings::default();
+        for (id, steps) in &self.0 {
+            // The restored state has a merge if the first step about one undoes it.
+            let merge = steps.iter().find_map(|step| match &step.did {
+                Did::Merge(_) => Some(None),
+                Did::Unmerge(survivor) => Some(Some((survivor.clone(), 0))),
+                _ => None,
+            });
+            let restrictions = restored(id)?;
+            let one = Standing {
+                brought: restrictions.clone(),
+                restrictions,
+                merge: merge.flatten(),
+            };
+            first.0.insert(id.clone(), one);
+        }
+        Ok(first)
     }
 
-    /// The restrictions that `id` must have. `real` are those that it has in the end, and
-    /// `restored` reads those of the restored state.
+    /// The accounts at the end of the first log and of the successors with these `starts`.
+    pub(super) fn last(
+        &self,
+        first: &Standings,
+        starts: &[Option<Start>],
+        follow: fn(&mut Standings, &AccountId, &Step),
+    ) -> Standings {
+        let all = self
+            .0
+            .iter()
+            .flat_map(|(id, own)| own.iter().map(move |step| (id, step)));
+        let mut steps = Vec::from_iter(all);
+        steps.sort_by_key(|(_, step)| step.number);
+        let at = |beginnings: &[Standings], log: usize, index: u64| {
+            let mut state = beginnings[log].clone();
+            for (id, step) in steps
+                .iter()
+                .filter(|(_, step)| step.log == log && step.index <= index)
+            {
+                follow(&mut state, id, step);
+            }
+            state
+        };
+        let mut beginnings = vec![first.clone()];
+        for (replaced, start) in starts.iter().enumerate() {
+            let mut next = match start {
+                Some(start) => at(&beginnings, start.log, start.index),
+                None => first.only_merges(),
+            };
+            for (id, step) in &steps {
+                if step.log <= replaced && matches!(step.did, Did::Unmerge(_)) {
+                    next.separate(id, step.number);
+                }
+            }
+            next.take_over(&at(&beginnings, replaced, u64::MAX));
+            beginnings.push(next);
+        }
+        at(&beginnings, starts.len(), u64::MAX)
+    }
+
+    /// The restrictions that `id` must have. `real` are those that it has in the end.
     pub(super) fn restrictions(
         &self,
         id: &AccountId,
         real: &[Restriction],
-        restored: impl Fn(&AccountId) -> Result<Vec<Restriction>, EngineError>,
-    ) -> Result<Vec<Restriction>, EngineError> {
+        first: &Standings,
+        starts: &[Option<Start>],
+    ) -> Vec<Restriction> {
         let spared = || self.steps().filter(|step| step.is_spared);
         let has_spared_merge = spared().any(|step| matches!(step.did, Did::Merge(_)));
         let is_mistake = |one: &Restriction| {
@@ -85,37 +130,13 @@ impl Circle {
         // The rows know more than the steps, as after a gap. So they count unless they are to
         // blame.
         let mut all = Vec::from_iter(real.iter().filter(|one| !is_mistake(one)).cloned());
-        if spared().next().is_none() {
-            return Ok(all);
+        if spared().next().is_some() {
+            let mut replayed = self
+                .last(first, starts, Standings::follow_decision)
+                .restrictions(id);
+            replayed.retain(|one| has_spared_merge || spared().any(|step| step.is_about(&one.code)));
+            add_longer(&mut all, &replayed);
         }
-        let person = |id| self.holders(id, u64::MAX).last();
-        for part in self.0.keys().filter(|part| person(part) == person(id)) {
-            for one in self.replayed(part, restored(part)?) {
-                let is_concerned = has_spared_merge || spared().any(|step| step.is_about(&one.code));
-                if is_concerned && !lasts_as_long(&all, &one) {
-                    all.retain(|other| other.code != one.code);
-                    all.push(one);
-                }
-            }
-        }
-        Ok(all)
-    }
-
-    /// What the steps that are not spared make of the restrictions of one account.
-    fn replayed(&self, id: &AccountId, mut restrictions: Vec<Restriction>) -> Vec<Restriction> {
-        let mut steps = Vec::new();
-        for (owner, own) in &self.0 {
-            let counts =
-                |step: &&Step| !step.is_spared && self.holders(id, step.number).any(|one| one == owner);
-            steps.extend(own.iter().filter(counts));
-        }
-        steps.sort_by_key(|step| step.number);
-        for step in steps {
-            if let Did::Restrict { code, after, .. } = &step.did {
-                restrictions.retain(|one| one.code != *code);
-                restrictions.extend(after.clone());
-            }
-        }
-        restrictions
+        all
     }
 }

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::Sparing;
 use super::circle::Circle;
+use super::standings::Standings;
 use super::trail::{
     Author, Did, SharedRealm, Step, Trail, distinct, has_same_secret, last_use, lasts_as_long, stays,
     use_times,
@@ -273,17 +274,28 @@ impl<'t> Compared<'t> {
         own.filter_map(|(_, times)| last_use(old, times)).max()
     }
 
-    /// The account that has the credentials in the end.
-    fn holder(&self) -> Result<&AccountId, EngineError> {
-        for id in &self.holders {
-            if self
-                .trail
-                .is_apart(&self.realm.value, id, self.circle.steps_of(id))?
-            {
-                return Ok(id);
+    /// The accounts that have had its credentials. The last one has them in the end.
+    fn keepers(&self) -> Result<Vec<&AccountId>, EngineError> {
+        let (mut all, mut next) = (Vec::new(), self.holders.first());
+        while let Some(id) = next.filter(|id| !all.contains(id)) {
+            all.push(id);
+            let steps = self.circle.steps_of(id);
+            if self.trail.is_apart(&self.realm.value, id, steps)? {
+                break;
             }
+            // A successor without the merge may have written the account, but not its credentials.
+            let earlier = match steps.iter().rfind(|step| is_merge(step)).map(|step| &step.did) {
+                Some(Did::Merge(survivor)) if self.merged.is_none() => Some(survivor),
+                _ => None,
+            };
+            next = self
+                .holders
+                .iter()
+                .skip_while(|one| *one != id)
+                .nth(1)
+                .or(earlier);
         }
-        Ok(&self.last.id)
+        Ok(all)
     }
 
     fn finding(&self, change: Change, part: Option<Part>, blamed: Blamed) -> Finding {
@@ -309,11 +321,17 @@ impl<'t> Compared<'t> {
     /// those of the restored account that were lifted.
     fn restrictions(&self, view: &Arc<dyn View>, now: Millis) -> Result<Found, EngineError> {
         let restored = &self.restored.restrictions;
-        let real = self.trail.restrictions(&self.realm.value, &self.last)?;
-        let wanted = self.circle.restrictions(&self.holders[0], &real, |id| {
-            let account = self.trail.account(Some(view), self.realm, id)?;
-            Ok(account.map_or(Vec::new(), |one| one.restrictions))
-        })?;
+        let (id, starts) = (&self.holders[0], &self.trail.starts);
+        let first = self
+            .circle
+            .first(|id| self.trail.restrictions_in(view, self.realm, id))?;
+        let last = self.circle.last(&first, starts, Standings::follow_row);
+        let real = match self.merged.is_some() && *last.person(id) == self.restored.id {
+            // The survivor has a comparison of its own.
+            true => Vec::new(),
+            false => last.restrictions(id),
+        };
+        let wanted = self.circle.restrictions(id, &real, &first, starts);
         let mistakes = real.iter().filter(|one| !lasts_as_long(&wanted, one));
         let all = wanted
             .iter()
@@ -348,14 +366,17 @@ impl<'t> Compared<'t> {
         })
     }
 
+    fn restored_credentials(&self, view: &Arc<dyn View>) -> Result<Option<Vec<Credential>>, EngineError> {
+        match &self.merged {
+            Some(id) => self.trail.brought(view, self.realm, (id, &self.restored.id)),
+            None => self.trail.credentials(Some(view), self.realm, &self.restored.id),
+        }
+    }
+
     fn credentials(&self, view: &Arc<dyn View>) -> Result<Found, EngineError> {
-        let restored = match &self.merged {
-            Some(id) => self.trail.brought(view, self.realm, (id, &self.restored.id))?,
-            None => self
-                .trail
-                .credentials(Some(view), self.realm, &self.restored.id)?,
-        };
-        let holder = self.holder()?;
+        let restored = self.restored_credentials(view)?;
+        let keepers = self.keepers()?;
+        let holder = keepers.last().copied().unwrap_or(&self.last.id);
         let last = self.trail.credentials(None, self.realm, holder)?;
         let Some((restored, last)) = restored.zip(last) else {
             let blamed = Some(self.blamed_for(None)).filter(|one| !one.authors.is_empty());
@@ -375,9 +396,11 @@ impl<'t> Compared<'t> {
         let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
         let is_factor = |one: &Credential| one.value.kind() != CredentialKind::PasswordHash;
         let unseen = self.trail.aside(&self.realm.value, holder)?.unseen;
+        let unmoved = self.trail.unmoved(&self.realm.value, &keepers)?;
         let is_unseen = |old: &Credential| {
-            unseen.iter().any(|(id, _)| *id == old.id.to_string())
-                && !last.iter().any(|new| succeeds(old, new))
+            let own = old.id.to_string();
+            unmoved.contains(&own)
+                || (unseen.iter().any(|(id, _)| *id == own) && !last.iter().any(|new| succeeds(old, new)))
         };
         let keeps_factor = restored
             .iter()

@@ -54,7 +54,7 @@ impl Line {
             Did::Restrict { code, .. } => format!("restricted:{code}"),
             Did::ChangeCredentials { .. } => "credentials".into(),
             Did::Merge(_) => "merged".into(),
-            Did::Unmerge(_) | Did::Absorb(_) | Did::Erase | Did::Undelete => return None,
+            Did::Unmerge(_) | Did::Absorb(_) | Did::Erase | Did::Undelete | Did::Write { .. } => return None,
         };
         Some(Line {
             name,

@@ -289,13 +289,13 @@ impl<'o> Asked<'o> {
                 )));
             }
             let backups = place.list().await?.into_iter().filter_map(|one| one.manifest);
-            let later = backups.filter(|one| one.cluster_id == *cluster_id && one.position().index > own);
-            if let Some(backup) = later.max_by_key(|one| one.position().index) {
+            let ends = backups
+                .filter(|one| one.cluster_id == *cluster_id)
+                .filter_map(|one| Some((one.shard().ok()?.position().index, one.name)));
+            if let Some((end, name)) = ends.max().filter(|(end, _)| *end > own) {
                 return Ok(Some(format!(
-                    "warning: this node's log ends at entry {own}, but the backup {} goes on until entry {}; \
+                    "warning: this node's log ends at entry {own}, but the backup {name} goes on until entry {end}; \
                      `holdfast backup restore {}` keeps those writes",
-                    backup.name,
-                    backup.position().index,
                     place.shown()
                 )));
             }

@@ -47,6 +47,8 @@ pub struct Erased {
     pub secrets_given_up: bool,
     /// The names of what was spared.
     pub spared: BTreeSet<String>,
+    /// The names of those that a spared merge has saved, or that keep a deletion but not its purge.
+    pub saved: BTreeSet<String>,
     /// What is missing.
     pub gaps: Vec<String>,
 }

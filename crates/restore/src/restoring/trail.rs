@@ -58,6 +58,17 @@ pub(super) struct Aside {
     /// The restored credentials that the last row lacks only because its cluster never had them,
     /// each with the time of its creation.
     pub(super) unseen: Vec<(String, Millis)>,
+    /// The intact credentials of merged accounts that the last row lacks only because its cluster
+    /// never had the merge.
+    unmoved: Vec<String>,
+}
+
+/// The log entry that a successor was restored to.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    /// The number of its log.
+    pub(super) log: usize,
+    pub(super) index: u64,
 }
 
 pub(super) struct Trail {
@@ -73,6 +84,10 @@ pub(super) struct Trail {
     pub(super) fork: Millis,
     /// The number of that log. All but the first are those of successors.
     pub(super) log: usize,
+    /// The entry that is being read.
+    index: u64,
+    /// One for each successor. `None`: its moment does not follow the restored state.
+    pub(super) starts: Vec<Option<Start>>,
     steps_added: AtomicU64,
     /// Each set of data keys, the newest last. A successor may give the id of a key to another one.
     rings: Vec<(Vec<WrappedKey>, Arc<Keyring>)>,
@@ -96,6 +111,8 @@ impl Trail {
             root,
             fork: since,
             log: 0,
+            index: 0,
+            starts: Vec::new(),
             steps_added: AtomicU64::new(0),
             rings: vec![Default::default()],
             key_error: None,
@@ -217,19 +234,20 @@ impl Trail {
     }
 
     /// The restrictions that an account has in the end. `last` is its last version.
-    pub(super) fn restrictions(
-        &self,
-        realm: &Realm,
-        last: &Account,
-    ) -> Result<Vec<Restriction>, EngineError> {
+    fn restrictions(&self, realm: &Realm, last: &Account) -> Result<Vec<Restriction>, EngineError> {
         let mut all = last.restrictions.clone();
-        for earlier in self.aside(realm, &last.id)?.before_creation {
-            if !lasts_as_long(&all, &earlier) {
-                all.retain(|one| one.code != earlier.code);
-                all.push(earlier);
-            }
-        }
+        add_longer(&mut all, &self.aside(realm, &last.id)?.before_creation);
         Ok(all)
+    }
+
+    pub(super) fn restrictions_in(
+        &self,
+        view: &Arc<dyn View>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Vec<Restriction>, EngineError> {
+        let account = self.account(Some(view), realm, id)?;
+        Ok(account.map_or(Vec::new(), |one| one.restrictions))
     }
 
     pub(super) fn aside(&self, realm: &Realm, id: &AccountId) -> Result<Aside, EngineError> {
@@ -237,6 +255,15 @@ impl Trail {
         stored.map_or(Ok(Aside::default()), |json| {
             serde_json::from_slice(&json).map_err(damaged)
         })
+    }
+
+    /// [`Aside::unmoved`] of all these accounts.
+    pub(super) fn unmoved(&self, realm: &Realm, ids: &[&AccountId]) -> Result<Vec<String>, EngineError> {
+        let mut all = Vec::new();
+        for id in ids {
+            all.extend(self.aside(realm, id)?.unmoved);
+        }
+        Ok(all)
     }
 
     /// The credentials that a merge in this view has brought to the survivor. `None`: that is not
@@ -265,6 +292,16 @@ pub(super) fn lasts_as_long(all: &[Restriction], other: &Restriction) -> bool {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     all.iter()
         .any(|one| one.code == other.code && end(one) >= end(other))
+}
+
+/// Adds the restrictions that `all` lacks or ends earlier.
+pub(super) fn add_longer(all: &mut Vec<Restriction>, others: &[Restriction]) {
+    for other in others {
+        if !lasts_as_long(all, other) {
+            all.retain(|one| one.code != other.code);
+            all.push(other.clone());
+        }
+    }
 }
 
 /// With another key of the same id, a row seems damaged.

@@ -160,7 +160,7 @@ fn erasures(erased: &Erased) -> (Value, String) {
         "postponed_purges": repeated.postponed,
         "paused_until": paused_until,
         "secrets_given_up": erased.secrets_given_up,
-        "spared": erased.spared,
+        "spared": &erased.spared | &erased.saved,
         "missing": erased.gaps,
     });
     let parts = [
@@ -175,8 +175,10 @@ fn erasures(erased: &Erased) -> (Value, String) {
     };
     let spared =
         (!erased.spared.is_empty()).then(|| format!("\naccounts and realms spared: {}", erased.spared.len()));
+    let saved = |name| format!("\n{name} is saved from a later erasure by a spared line");
     let more: String = spared
         .into_iter()
+        .chain(erased.saved.iter().map(saved))
         .chain(erased.gaps.iter().map(|gap| format!("\nmissing: {gap}")))
         .collect();
     let text = format!(

@@ -10,6 +10,7 @@ use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
 use super::{Line, Sparing, UNDELETED, name_of};
+use crate::erasing::{Outlook, Rescue};
 use crate::losses;
 use crate::restoring::trail::{Did, Step, Trail};
 
@@ -78,16 +79,17 @@ pub(super) fn lines_of(name: &str, noted: Vec<Noted>, steps: &[Step]) -> Vec<(Li
 
 impl Sparing {
     /// Takes out of `later` what only spared steps have caused. Returns the names of what the state
-    /// in `view` would still lose through them.
+    /// in `view` would still lose through them, and those who are saved already.
     pub(in crate::restoring) fn amend(
         &self,
         view: &Arc<dyn View>,
         trail: Option<&Trail>,
         later: &mut Later,
-    ) -> Result<Vec<String>, EngineError> {
+    ) -> Result<(Vec<String>, Vec<Rescue>), EngineError> {
         if self.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
+        let unspared = Outlook::of(view, later)?;
         let (mut dropped, mut kept) = (BTreeSet::new(), Vec::new());
         for realm in realm::all(&**view) {
             let rows = RowView::new(view.clone(), Arc::new(realm?));
@@ -121,7 +123,7 @@ impl Sparing {
             let losses = losses(view, later)?;
             kept.retain(|name| losses.contains_key(name));
         }
-        Ok(kept)
+        Ok((kept, unspared.rescues(later)?))
     }
 
     /// The entries to leave out, so that the last line that is not spared counts. `None`: only

@@ -108,6 +108,10 @@ fn note(
     let mut all: Vec<Noted> = before.map_or(Ok(Vec::new()), |json| {
         serde_json::from_slice(&json).map_err(damaged)
     })?;
+    // One withdrawal has an entry for each key, and one for its purpose.
+    if what == "withdrawn" && all.contains(&noted) {
+        return Ok(());
+    }
     all.push(noted);
     trail.put(
         Family::Due,

@@ -87,6 +87,7 @@ impl Trail {
                 _ => {}
             }
         }
+        let mut kept = Vec::new();
         for ((realm, id), touched) in &accounts {
             let is_purged = touched
                 .events
@@ -105,10 +106,12 @@ impl Trail {
             self.store_life(realm, id, touched)?;
             if !is_purged {
                 self.store_account(realm, id, touched)?;
-                self.store_credentials(realm, id, touched)?;
+                kept.push((realm, id, touched));
             }
         }
-        Ok(())
+        // This needs all merges of the entry.
+        kept.into_iter()
+            .try_for_each(|(realm, id, touched)| self.store_credentials(realm, id, touched))
     }
 
     fn store_life(&self, shared: &SharedRealm, id: &AccountId, touched: &Touched) -> Result<(), EngineError> {
@@ -193,7 +196,11 @@ impl Trail {
                 self.store_merge(&realm.value, (id, survivor), author(event))?;
             }
         }
-        Ok(())
+        let row = Did::Write {
+            restrictions: self.restrictions(&realm.value, &after)?,
+            survivor: after.merge.map(|merge| merge.survivor),
+        };
+        self.add_step(&realm.value, id, row, Vec::new())
     }
 
     fn store_merge(
@@ -253,6 +260,36 @@ impl Trail {
         }
     }
 
+    /// The same for the credentials from merges that this cluster lacks.
+    fn note_unmoved(&self, realm: &SharedRealm, id: &AccountId) -> Result<(), EngineError> {
+        let mut parts = BTreeMap::new();
+        for step in self.steps(&realm.value, id)? {
+            if let Did::Absorb(part) = &step.did {
+                *parts.entry(part.clone()).or_insert(false) |= self.has_happened(&step);
+            }
+        }
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let before = self.aside(&realm.value, id)?.unmoved;
+        let last = self.credentials(None, realm, id)?.unwrap_or_default();
+        let is_intact = |one: &Credential| {
+            before.contains(&one.id.to_string())
+                || (stays(one, &last) && last.iter().any(|new| new.id == one.id))
+        };
+        let mut unmoved = Vec::new();
+        for (part, _) in parts.iter().filter(|(_, is_merged)| !**is_merged) {
+            let own = self.credentials(Some(&self.restored), realm, part)?;
+            unmoved.extend(
+                own.into_iter()
+                    .flatten()
+                    .filter(is_intact)
+                    .map(|one| one.id.to_string()),
+            );
+        }
+        self.put_aside(&realm.value, id, |aside| aside.unmoved = unmoved)
+    }
+
     fn store_credentials(
         &self,
         realm: &SharedRealm,
@@ -276,6 +313,9 @@ impl Trail {
         }
         self.note_unseen(realm, id)?;
         let is_first = self.log > 0 && self.aside(&realm.value, id)?.written_in != self.log;
+        if is_first || touched.has_merge() {
+            self.note_unmoved(realm, id)?;
+        }
         if is_first && !touched.has_merge() {
             self.put_aside(&realm.value, id, |aside| aside.written_in = self.log)?;
         }
@@ -332,6 +372,7 @@ impl Sink for Trail {
         let has_keys = rows.iter().any(|(family, key, value)| {
             *family == Family::Meta && RowKind::Keys.has_key(key) && value.is_some()
         });
+        self.index = index;
         self.store(index, rows)?;
         if has_keys {
             self.open_keys(&*self.view()).await?;

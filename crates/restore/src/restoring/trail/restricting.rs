@@ -10,6 +10,9 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{Account, AccountId, Restriction};
 
 use super::{Author, Did, SharedRealm, Trail, lasts_as_long};
+use crate::restoring::Sparing;
+use crate::restoring::circle::Circle;
+use crate::restoring::standings::Standings;
 
 impl Trail {
     /// Adds the steps of these authors. `has_merge`: the same entry has also moved restrictions.
@@ -83,8 +86,8 @@ impl Trail {
         if self.log == 0 {
             return Ok(None);
         }
-        let restored = self.account(Some(&self.restored), realm, id)?;
-        let mut all = restored.map_or(Vec::new(), |one| one.restrictions);
+        let restored = |id: &AccountId| self.restrictions_in(&self.restored, realm, id);
+        let mut all = restored(id)?;
         for step in self.steps(&realm.value, id)? {
             match step.did {
                 Did::Restrict { .. } if step.log == self.log => return Ok(None),
@@ -92,6 +95,14 @@ impl Trail {
                 _ => {}
             }
         }
+        // It may also have those of an account that it was merged with.
+        let circle = Circle::of(self, &Sparing::default(), &realm.value, std::slice::from_ref(id))?;
+        let now = circle.last(
+            &circle.first(restored)?,
+            &self.starts[..self.log],
+            Standings::follow_row,
+        );
+        all.extend(now.restrictions(id));
         Ok(Some(all))
     }
 }

@@ -8,7 +8,7 @@ use holdfast_storage::schema::account;
 use holdfast_types::{AccountId, Family, Millis, Realm, Restriction};
 use serde::{Deserialize, Serialize};
 
-use super::{Author, Trail, damaged};
+use super::{Author, Start, Trail, damaged};
 
 /// What a step has changed.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +36,11 @@ pub(in crate::restoring) enum Did {
     /// It has asked for a deletion or a purge.
     Erase,
     Undelete,
+    /// It has left the account's row like this. The other steps of the entry say why.
+    Write {
+        restrictions: Vec<Restriction>,
+        survivor: Option<AccountId>,
+    },
 }
 
 /// What one log entry has done to one part of an account.
@@ -44,7 +49,9 @@ pub(in crate::restoring) struct Step {
     /// Its place among the steps of all accounts.
     pub(in crate::restoring) number: u64,
     /// The number of its log.
-    pub(super) log: usize,
+    pub(in crate::restoring) log: usize,
+    /// Its entry there.
+    pub(in crate::restoring) index: u64,
     pub(in crate::restoring) did: Did,
     /// The last one last. None if an earlier restore has done it.
     pub(in crate::restoring) authors: Vec<Author>,
@@ -108,6 +115,16 @@ impl Trail {
         Ok(merge.log < self.aside(realm, id)?.written_in)
     }
 
+    /// Whether a step has happened in the state of the cluster whose log is being read.
+    pub(super) fn has_happened(&self, step: &Step) -> bool {
+        let now = Start {
+            log: self.log,
+            index: u64::MAX,
+        };
+        std::iter::successors(Some(now), |at| *self.starts.get(at.log.checked_sub(1)?)?)
+            .any(|at| step.log == at.log && step.index <= at.index)
+    }
+
     pub(super) fn add_step(
         &self,
         realm: &Realm,
@@ -119,6 +136,7 @@ impl Trail {
         let step = Step {
             number,
             log: self.log,
+            index: self.index,
             did,
             authors,
             is_spared: false,
