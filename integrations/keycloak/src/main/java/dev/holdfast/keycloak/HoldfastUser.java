@@ -126,6 +126,14 @@ final class HoldfastUser extends AccountAdapter {
   }
 
   @Override
+  public void setEmail(String address) {
+    if (exists() && address != null && Emails.find(account(), address).isEmpty()) {
+      noteIfMerged(MergeNotes.address(address));
+    }
+    super.setEmail(address);
+  }
+
+  @Override
   public boolean isEnabled() {
     if (isLoggingIn) {
       doubt.ifPresent(

@@ -12,6 +12,7 @@ import java.util.Collections;
 import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
@@ -28,7 +29,7 @@ import org.keycloak.storage.StorageId;
  * That needs no history, so a gap in the history neither hides an undo nor looks like one.
  */
 record MergeNotes(Rows rows) {
-  /** Stops the logins to an account that would otherwise be asked for fewer factors. */
+  /** Stops the logins to an account that has lost a factor, or may have another's address. */
   static final String RESTRICTION = "merge_undone";
 
   private static final System.Logger LOG = System.getLogger(MergeNotes.class.getName());
@@ -52,6 +53,10 @@ record MergeNotes(Rows rows) {
 
   static String link(FederatedIdentityModel link) {
     return "link " + digest(link.getIdentityProvider() + " " + link.getUserId());
+  }
+
+  static String address(String address) {
+    return "address " + digest(address.toLowerCase(Locale.ROOT));
   }
 
   static String factor(String credentialId) {
@@ -117,6 +122,11 @@ record MergeNotes(Rows rows) {
 
   private void takeBack(Account account, List<String> userIds, List<Note> due) {
     Set<String> changes = due.stream().map(Note::change).collect(Collectors.toSet());
+    // The earlier address is gone, and this one would get the links that reset the password.
+    if (account.getIdentifiersList().stream()
+        .anyMatch(one -> changes.contains(address(one.getValue())))) {
+      disable(account, "its address was set during a merge that is undone");
+    }
     takeBackCredentials(account, userIds, changes);
     for (String id : userIds) {
       for (var link : rows.tables().getFederatedIdentitiesStream(id, rows.realm()).toList()) {
@@ -156,10 +166,7 @@ record MergeNotes(Rows rows) {
     }
     // This comes before the revocations and the commit, so a failure leaves no weaker login.
     if (isTypeLost.containsValue(true)) {
-      rows.provider().holdfast.accounts().restrict(account.getAccountId(), RESTRICTION);
-      LOG.log(
-          Level.WARNING,
-          account.getName() + " is disabled: an undone merge has removed a kind of second factor");
+      disable(account, "an undone merge has removed a kind of second factor");
     }
     for (Credential one : stored) {
       if (changes.contains(factor(one.getCredentialId()))) {
@@ -168,6 +175,11 @@ record MergeNotes(Rows rows) {
         randomize(vault, one);
       }
     }
+  }
+
+  private void disable(Account account, String why) {
+    rows.provider().holdfast.accounts().restrict(account.getAccountId(), RESTRICTION);
+    LOG.log(Level.WARNING, account.getName() + " is disabled: " + why);
   }
 
   /** A flow might skip its step for an account without a password. */

@@ -248,6 +248,17 @@ class LifecycleIT {
   }
 
   @Test
+  void anAddressFromAnUndoneMergeDisablesItsAccount() throws Exception {
+    unfollowed.load(user("readdressed"), user("readdresser"));
+    String survivor = unfollowed.path("readdressed");
+    unfollowed.command("account", "merge", "readdressed", "readdresser");
+    unfollowed.admin("PUT", survivor, Map.of("email", "either@example.com"));
+    unfollowed.command("account", "unmerge", "readdresser");
+    assertFalse(unfollowed.admin("GET", survivor, "").get("enabled").asBoolean());
+    assertEquals("in", unfollowed.grant("readdresser", PASSWORD));
+  }
+
+  @Test
   void defaultActionsApplyAsOfTheCreationOfAnAccount() throws Exception {
     Accounts others = unfollowed.holdfast().accounts();
     others.create("sooner", draft -> draft.username("sooner"));
