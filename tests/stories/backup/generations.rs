@@ -734,8 +734,7 @@ async fn a_recovery_names_a_backup_that_has_more_than_its_survivor() {
         .await;
     a.kill(1);
 
-    let recover =
-        "holdfast recover survivor --config new.toml --replace --no-fence --accept-missing-erasures";
+    let recover = "holdfast recover survivor --config new.toml --replace --no-fence --reason lost";
     let said = site.shell(&b, recover).await.stderr;
     assert!(
         said.contains("but the backup") && said.contains("keeps those writes"),
