@@ -192,11 +192,15 @@ abstract class AccountAdapter extends AbstractUserAdapterFederatedStorage {
 
   @Override
   public void setEmail(String given) {
+    changeEmail(given, false);
+  }
+
+  void changeEmail(String given, boolean keepsOld) {
     String address = Objects.toString(given, "");
     String old = email().map(Identifier::getValue).orElse("");
     if (!Emails.isSame(address, old)) {
       givenEmail = address;
-      edit(draft -> Emails.replace(draft.account(), old, address));
+      edit(draft -> Emails.replace(draft.account(), keepsOld ? "" : old, address));
     }
   }
 

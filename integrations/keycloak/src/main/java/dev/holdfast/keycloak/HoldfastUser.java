@@ -127,10 +127,13 @@ final class HoldfastUser extends AccountAdapter {
 
   @Override
   public void setEmail(String address) {
-    if (exists() && address != null && Emails.find(account(), address).isEmpty()) {
+    boolean isMerged = exists() && address != null && userIds().size() > 1;
+    boolean isKnown = Emails.find(account(), address).isPresent();
+    if (isMerged && !isKnown) {
       noteIfMerged(MergeNotes.address(address));
     }
-    super.setEmail(address);
+    // Each of the two addresses may be the only one of a merged account.
+    changeEmail(address, isMerged && isKnown);
   }
 
   @Override

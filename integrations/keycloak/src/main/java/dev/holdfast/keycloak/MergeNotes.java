@@ -35,6 +35,7 @@ record MergeNotes(Rows rows) {
   private static final System.Logger LOG = System.getLogger(MergeNotes.class.getName());
   private static final String PREFIX = "in-merge:";
   private static final String ACTION = "action ";
+  private static final String REMOVED = "removed ";
 
   private record Note(String userId, String otherId, String change) {
     String text() {
@@ -53,6 +54,11 @@ record MergeNotes(Rows rows) {
 
   static String link(FederatedIdentityModel link) {
     return "link " + digest(link.getIdentityProvider() + " " + link.getUserId());
+  }
+
+  /** The factor may have been either account's, and no undo brings it back. */
+  static String removed(String type) {
+    return REMOVED + type;
   }
 
   static String address(String address) {
@@ -150,6 +156,9 @@ record MergeNotes(Rows rows) {
     Vault vault = new Vault(rows.provider().holdfast, account.getAccountId());
     List<Credential> stored = vault.secrets();
     Map<String, Boolean> isTypeLost = new HashMap<>();
+    changes.stream()
+        .filter(change -> change.startsWith(REMOVED))
+        .forEach(change -> isTypeLost.put(change.substring(REMOVED.length()), true));
     for (Credential one : stored) {
       boolean isDue = changes.contains(factor(one.getCredentialId()));
       isTypeLost.merge(CredentialForms.typeOf(one), isDue, Boolean::logicalAnd);

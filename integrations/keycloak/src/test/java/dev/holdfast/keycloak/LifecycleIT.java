@@ -259,6 +259,19 @@ class LifecycleIT {
   }
 
   @Test
+  void anUndoLeavesEachAccountItsAddressAndNoLoginWithoutItsFactor() throws Exception {
+    Realm shop = unfollowed;
+    shop.load(user("bare"), user("guarded", "credentials", List.of(hash(PASSWORD), app("totp"))));
+    String survivor = shop.path("bare");
+    shop.command("account", "merge", "bare", "guarded");
+    shop.admin("PUT", survivor, Map.of("email", "guarded@example.com"));
+    shop.admin("PUT", survivor + "/disable-credential-types", List.of("otp"));
+    shop.command("account", "unmerge", "guarded");
+    assertEquals("refused", shop.grant("guarded", PASSWORD));
+    assertEquals("bare@example.com", shop.admin("GET", survivor, "").get("email").asText());
+  }
+
+  @Test
   void defaultActionsApplyAsOfTheCreationOfAnAccount() throws Exception {
     Accounts others = unfollowed.holdfast().accounts();
     others.create("sooner", draft -> draft.username("sooner"));
