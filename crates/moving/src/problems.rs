@@ -52,6 +52,9 @@ pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
     let problem = |(id, user): (&String, &User)| {
         let (kind, detail) = match (user, results.get(id).filter(|result| result.code != 0)) {
             (User::Unreadable(why), _) => (UNREADABLE, why.clone()),
+            (User::Absent { has_row: true }, Some(result)) if kind_of(result) == DIFFERS => {
+                (DIFFERS, "the row is marked as deleted".to_owned())
+            }
             (User::Absent { .. }, Some(result)) if kind_of(result) == DIFFERS => {
                 (DIFFERS, "the source has no such user".to_owned())
             }
@@ -121,7 +124,7 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
     }
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
-                         AND (kind <> '{PURGED}' OR user_id <> ALL ($6)))
+                         AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR kind = '{UNREADABLE}' AND NOT $5)))
          INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
          SELECT *, CASE WHEN $5 OR kind = '{COLLISION}' AND NOT {} THEN now() ELSE {HELD} END
          FROM unnest($2::text[], $3::text[], $4::text[]) found (user_id, kind, detail)
@@ -132,7 +135,7 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         unread::is_unread()
     );
     let all: Vec<&String> = users.keys().collect();
-    // A row that is marked as deleted equals a purged account, although it still has the data.
+    // A row that is marked as deleted equals any deleted account, whatever data each has.
     let is_marked = |id: &&String| matches!(users[*id], User::Absent { has_row: true });
     let marked: Vec<&String> = users.keys().filter(is_marked).collect();
     let mut encoding = Encoding::default();

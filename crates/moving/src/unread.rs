@@ -85,20 +85,51 @@ pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String])
     Ok(())
 }
 
+fn is_restricted(account: &v1::Account) -> bool {
+    account.restrictions.iter().any(|one| one.code == RESTRICTION)
+}
+
+/// Whether the account may have had no identifier before the change. One whose row `put_back` has
+/// marked keeps its identifiers. A change shows the account as it is now, so their ages decide.
+fn may_have_been_bare(change: &v1::AccountChange) -> bool {
+    let changed = change.change_time.map(|time| (time.seconds, time.nanos));
+    let mut identifiers = change.account.iter().flat_map(|account| &account.identifiers);
+    matches!(change.kind(), v1::ChangeKind::Created | v1::ChangeKind::Snapshot)
+        || identifiers.all(|one| one.create_time.map(|time| (time.seconds, time.nanos)) >= changed)
+}
+
 impl Session<'_> {
-    /// The users whose rows are marked as deleted, but whose accounts are back. The mirror has
-    /// taken their identifiers and credentials, so only the rows have them.
-    async fn undeleted(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
-        use v1::AccountState::{Active, Suspended};
-        let is_bare =
-            |one: &v1::Account| matches!(one.state(), Active | Suspended) && one.identifiers.is_empty();
-        let bare = changes
-            .iter()
-            .filter(|change| change.account.as_ref().is_some_and(is_bare));
+    /// The users whose rows the source has marked as deleted. The mirror has taken the identifiers
+    /// and credentials of their accounts, so only the rows have them.
+    async fn marked(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
+        let bare = changes.iter().filter(|change| may_have_been_bare(change));
         let ids = bare.map(|change| self.user_of(change)).collect();
         let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
         users.retain(|_, user| matches!(user, User::Absent { has_row: true }));
         Ok(users.into_keys().collect())
+    }
+
+    /// Restricts the accounts that these changes bring to life, because their rows may have a ban.
+    pub(crate) async fn restrict_revived(&self, withheld: &[v1::AccountChange]) -> Attempt<()> {
+        use v1::AccountState::{Active, Suspended};
+        use v1::ChangeKind::{Created, Undeleted};
+        for change in withheld {
+            let lives = |one: &v1::Account| matches!(one.state(), Active | Suspended) && !is_restricted(one);
+            if !matches!(change.kind(), Created | Undeleted) || !change.account.as_ref().is_some_and(lives) {
+                continue;
+            }
+            let request = v1::AddRestrictionRequest {
+                name: change.name.clone(),
+                code: RESTRICTION.into(),
+                ..Default::default()
+            };
+            match Box::pin(self.of.client.add_restriction(request, &self.of.call)).await {
+                // `back` has closed the realm. The user's problem stops it.
+                Err(error) if error.reason == "REALM_MIRRORED" => {}
+                added => drop(added?),
+            }
+        }
+        Ok(())
     }
 
     /// Removes the changes that must not reach their rows, and returns them.
@@ -110,10 +141,9 @@ impl Session<'_> {
         let mut unread = among(self.db, &ids).await?;
         // A standby may have missed the problem. The survivor of a merge has none yet.
         for (change, id) in changes.iter().zip(ids) {
-            let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
-            unread.extend(restrictions.any(|one| one.code == RESTRICTION).then_some(id));
+            unread.extend(change.account.as_ref().is_some_and(is_restricted).then_some(id));
         }
-        unread.extend(self.undeleted(changes).await?);
+        unread.extend(self.marked(changes).await?);
         let withheld = changes.extract_if(.., |change| {
             let lives = |account: &v1::Account| account.state() != v1::AccountState::Deleted;
             change.account.as_ref().is_some_and(lives) && unread.contains(&self.user_of(change))

@@ -125,16 +125,32 @@ async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
     );
     std::fs::remove_file(site.cluster.path().join("mapping.toml")).unwrap();
     site.expect("check", 0, "").await;
-    let _run = site.spawn("run");
+    let run = site.spawn("run");
     site.expect("verify", 0, "").await;
-    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 3)");
+    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 3, 4)");
     site.expect("verify", 0, "").await;
     site.holdfast("account purge 3 --reason asked", 0, "").await;
     site.expect("verify", 7, "its row remains").await;
     site.expect("switch --accept 3", 0, "").await;
 
-    let before = site.sql("SELECT users FROM users WHERE id = 2");
-    site.holdfast("account undelete 2", 0, "").await;
+    let rows = |ids: &str| {
+        site.sql(&format!(
+            "SELECT array_agg(users ORDER BY id) FROM users WHERE id IN ({ids})"
+        ))
+    };
+    let before = rows("2, 4");
+    drop(run);
+    for change in [
+        "account undelete 2",
+        "account identifiers 2 --add email=new@example.com",
+        "account hold 4 --case c",
+    ] {
+        site.holdfast(change, 0, "").await;
+    }
+    let _run = site.spawn("run");
+    site.until("SELECT count(*) = 2 FROM holdfast_move.problems WHERE kind = 'unreadable'")
+        .await;
     site.expect("verify --repair", 7, "never got this row").await;
-    assert_eq!(site.sql("SELECT users FROM users WHERE id IN (2, 3)"), before);
+    site.holdfast("account get 2", 0, "source_unreadable").await;
+    assert_eq!(rows("2, 3, 4"), before);
 }

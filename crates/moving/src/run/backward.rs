@@ -153,6 +153,7 @@ impl Session<'_> {
             })
             .map(Witness::of_change);
         let withheld = self.withhold(&mut message.changes).await?;
+        self.restrict_revived(&withheld).await?;
         self.add_erased(&mut message.changes, &withheld).await?;
         let withheld: Vec<String> = withheld.iter().map(|change| self.user_of(change)).collect();
         let written = message.changes.iter().map(|change| self.user_of(change));
