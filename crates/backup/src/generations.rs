@@ -18,7 +18,7 @@ mod life;
 mod removal;
 mod summary;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,12 @@ pub struct Descent {
     pub replaces: BTreeMap<String, Option<String>>,
     /// For related clusters: whether their erasures count.
     pub relatives: BTreeMap<String, bool>,
+    /// The actors whose changes its restore has spared.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub spared_actors: BTreeSet<String>,
+    /// Whether its restore has spared lines of a plan. They name people, so they are not stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_spared_lines: bool,
 }
 
 /// The content of a claim or a lift.

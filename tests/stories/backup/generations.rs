@@ -66,7 +66,7 @@ impl Site {
             .unwrap()
     }
 
-    async fn refuses(&self, cluster: &Cluster, words: &str, code: i32, said: &[&str]) {
+    pub(super) async fn refuses(&self, cluster: &Cluster, words: &str, code: i32, said: &[&str]) {
         let output = self.shell(cluster, &format!("holdfast {words}")).await;
         let is_said = said.iter().all(|text| output.stderr.contains(text));
         assert!(

@@ -312,9 +312,12 @@ async fn going_further_back_keeps_the_bans_and_the_people_of_the_replaced_cluste
     b.kill(1);
 
     let mut c = site.lay_out("place");
+    let again = format!("{restore} {beginning} --spare-by-actor undo --reason r");
+    site.refuses(&c, &again, 4, &["spared the changes of the actor \"j\""])
+        .await;
     site.ok(
         &c,
-        &format!("{restore} {beginning} --spare-by-actor undo --reason r"),
+        &format!("{restore} {beginning} --plan second\n{again} --with-plan second"),
     )
     .await;
     start(&mut c).await;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Write;
 
-use holdfast_backup::{BackupError, Obstacle, parse_time, time_text};
+use holdfast_backup::{BackupError, Descent, Obstacle, parse_time, time_text};
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
@@ -107,6 +107,8 @@ pub struct Sparing {
     pub actors: BTreeSet<String>,
     /// The marked lines, each with its number in the file.
     lines: BTreeMap<Mark, usize>,
+    /// Whether the operator has given a plan, even one without marks.
+    has_plan: bool,
 }
 
 impl Sparing {
@@ -115,7 +117,10 @@ impl Sparing {
     /// # Errors
     /// The first line that is wrong.
     pub fn of_plan(text: &str) -> Result<Self, BackupError> {
-        let mut sparing = Sparing::default();
+        let mut sparing = Sparing {
+            has_plan: true,
+            ..Sparing::default()
+        };
         for (number, line) in (1..).zip(text.lines()) {
             let wrong = |why: String| wrong_line(number, &why);
             let words: Vec<&str> = line.split_whitespace().take(4).collect();
@@ -148,6 +153,30 @@ impl Sparing {
 
     fn is_empty(&self) -> bool {
         self.actors.is_empty() && self.lines.is_empty()
+    }
+
+    pub(super) fn has_lines(&self) -> bool {
+        !self.lines.is_empty()
+    }
+
+    /// Refuses to repeat unasked what the restore of a later generation has spared.
+    pub(super) fn require_decision(&self, later: &Descent) -> Result<(), BackupError> {
+        let actors = later.spared_actors.difference(&self.actors);
+        let spared: Vec<String> = actors
+            .map(|actor| format!("the changes of the actor {}", json!(actor)))
+            .chain(later.has_spared_lines.then(|| "lines of a plan".to_owned()))
+            .collect();
+        if self.has_plan || spared.is_empty() {
+            return Ok(());
+        }
+        Err(Obstacle::State.because(
+            format!(
+                "the restore that made cluster {} spared {}; repeating them may lift bans and deletions",
+                later.cluster_id,
+                spared.join(" and ")
+            ),
+            "spare the same actors with --spare-by-actor, or decide each line with --plan and --with-plan",
+        ))
     }
 
     fn covers(&self, line: &Line) -> bool {

@@ -100,6 +100,14 @@ impl<'o> Asked<'o> {
     /// If not. Nothing was changed.
     pub async fn prepare(mut self, around: &mut dyn Surroundings) -> Result<Restore<'o>, BackupError> {
         let (order, mut fence) = (self.order, None);
+        let successors = self
+            .kin
+            .successors
+            .iter()
+            .filter(|_| order.purpose == Some(Purpose::Replace));
+        for later in successors.filter_map(|id| self.generations.descent(id)) {
+            order.sparing.require_decision(later)?;
+        }
         if !self.replaces.is_empty() && !order.without_fence {
             let possible = self.generations.fence(&self.replaces, &order.new_id()).await?;
             fence.insert(possible).require_stopped(&order.running).await?;
@@ -347,6 +355,15 @@ impl<'o> Asked<'o> {
         let Some(earlier) = self.generations.earlier_attempt(&id) else {
             return Ok(());
         };
+        // Later restores learn from the first attempt's record what was spared.
+        let sparing = &self.order.sparing;
+        let spares_more = sparing.has_lines() || !sparing.actors.is_subset(&earlier.spared_actors);
+        if spares_more && !earlier.has_spared_lines && !earlier.is_copy {
+            return Err(Obstacle::Input.because(
+                format!("cluster.id: {id} was already restored with fewer changes spared"),
+                "take a new id from `uuidgen`",
+            ));
+        }
         let (purpose, word) = match earlier.is_copy {
             true => (Purpose::Copy, "--copy"),
             false => (Purpose::Replace, "--replace"),
@@ -397,6 +414,8 @@ impl<'o> Asked<'o> {
             log_term: position.term,
             log_time,
             replaces: self.replaces.iter().map(location).collect(),
+            spared_actors: self.order.sparing.actors.clone(),
+            has_spared_lines: self.order.sparing.has_lines(),
             relatives,
         })
     }
