@@ -211,8 +211,11 @@ async fn the_last_change_that_is_not_spared_counts() {
     b.kill(1);
 
     let mut c = site.lay_out("place");
-    site.ok(&c, &format!("{restore} --plan second\n{restore} {actors}"))
-        .await;
+    site.ok(
+        &c,
+        &format!("{restore} --plan second\n{restore} {actors} --with-plan second"),
+    )
+    .await;
     start(&mut c).await;
     check(&site, &c, 1).await;
     let plan = fs::read_to_string(site.path().join("second")).unwrap();

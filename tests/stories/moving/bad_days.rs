@@ -21,7 +21,7 @@ const FIELDS: [(&str, &str, &str, &str); 19] = [
     ("attributes.plan", "NULL", "gold", "attributes.plan"),
     ("labels.tier", "a", "b", "labels"),
     ("restrictions", "spam", "fraud", "restrictions.code"),
-    ("deleted", "false", "true", "the source has no such user"),
+    ("deleted", "false", "true", "the row is marked as deleted"),
     ("create_time", "2020-01-01T00:00:00Z", "2019-01-01T00:00:00Z", "create_time"),
     ("last_login_time", "2021-01-01T00:00:00Z", "2022-01-01T00:00:00Z", "activity"),
     ("password_hash", "$pbkdf2-sha256$i=1000$c2FsdA$c3RhbmQtaW4gZm9yIGEgaGFzaA", "", "credentials"),

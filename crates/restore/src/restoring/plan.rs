@@ -270,6 +270,10 @@ impl Asked<'_> {
             return Ok(());
         }
         let (mut unknown, mut unseen) = (sparing.lines.clone(), sparing.actors.clone());
+        // These actors must be named again, even if their changes are before the restored moment.
+        for later in self.later_generations() {
+            unseen.retain(|actor| !later.spared_actors.contains(actor));
+        }
         let (mut shared, mut nameless) = (0_u64, 0_u64);
         let find = |line: Line| {
             let Some(mark) = line.mark() else { return Ok(()) };

@@ -100,13 +100,9 @@ impl<'o> Asked<'o> {
     /// If not. Nothing was changed.
     pub async fn prepare(mut self, around: &mut dyn Surroundings) -> Result<Restore<'o>, BackupError> {
         let (order, mut fence) = (self.order, None);
-        let successors = self
-            .kin
-            .successors
-            .iter()
-            .filter(|_| order.purpose == Some(Purpose::Replace));
-        for later in successors.filter_map(|id| self.generations.descent(id)) {
-            order.sparing.require_decision(later)?;
+        if order.purpose == Some(Purpose::Replace) {
+            self.later_generations()
+                .try_for_each(|later| order.sparing.require_decision(later))?;
         }
         if !self.replaces.is_empty() && !order.without_fence {
             let possible = self.generations.fence(&self.replaces, &order.new_id()).await?;
@@ -118,6 +114,13 @@ impl<'o> Asked<'o> {
         Box::pin(self.check_sparing(around)).await?;
         self.decisions.extend(order.sparing.decisions());
         Ok(Restore { asked: self, fence })
+    }
+
+    pub(super) fn later_generations(&self) -> impl Iterator<Item = &Descent> {
+        self.kin
+            .successors
+            .iter()
+            .filter_map(|id| self.generations.descent(id))
     }
 
     /// Reads the ledgers, and refuses if in doubt.
