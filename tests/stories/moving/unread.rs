@@ -154,3 +154,18 @@ async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
     site.holdfast("account get 2", 0, "source_unreadable").await;
     assert_eq!(rows("2, 3, 4"), before);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_the_source_has_deleted_comes_back_restricted() {
+    let Some(site) = small_shop("a_user_that_the_source_has_deleted_comes_back_restricted").await else {
+        return;
+    };
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql("UPDATE users SET banned = true WHERE id = 2; DELETE FROM users WHERE id = 2");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    drop(run);
+    site.holdfast("account undelete 2", 0, "").await;
+    site.holdfast("account get 2", 0, "source_deleted").await;
+}

@@ -7,7 +7,8 @@ mod parts;
 
 use holdfast_markers::reached;
 use holdfast_types::{
-    Account, AccountState, Credential, CredentialValue, Deletion, Identifier, Refusal, Rejection, Restriction,
+    Account, AccountState, Credential, CredentialValue, Deletion, Identifier, Millis, Refusal, Rejection,
+    Restriction,
 };
 
 use super::create::{record_of, refuse_other_spellings};
@@ -21,6 +22,8 @@ use crate::{
 
 /// The code of the restriction of an account whose row cannot be imported.
 const UNREADABLE: &str = "source_unreadable";
+/// The code of the restriction of an account that its source has deleted.
+const DELETED: &str = "source_deleted";
 
 pub(crate) fn mirror<'a, V: View>(
     draft: &mut Draft<'a, V>,
@@ -246,6 +249,7 @@ fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
 }
 
 /// The source may give identifiers and passkeys to someone else at once, so the account keeps none.
+/// It may also have banned the user unseen, so undeleting the account must not make it active.
 fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
     revoke_all(draft, found)?;
     let deletion = Deletion {
@@ -253,27 +257,32 @@ fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account,
         purge_time: draft.ctx.now.plus(draft.ctx.realm.config.deletion_grace_ms),
         purged: false,
     };
-    Ok(Account {
+    let after = Account {
         identifiers: List::default().finish(draft, &found.identifiers)?,
         deletion: found.deletion.or(Some(deletion)),
         ..found.clone()
-    })
+    };
+    Ok(restricted(after, DELETED, draft.ctx.now))
 }
 
 /// The source has the user, so no deletion may lead to a purge.
 fn unreadable<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
     revoke_all(draft, found)?;
-    let mut after = Account {
+    let after = Account {
         deletion: None,
         ..found.clone()
     };
+    Ok(restricted(after, UNREADABLE, draft.ctx.now))
+}
+
+fn restricted(mut account: Account, code: &str, now: Millis) -> Account {
     let restriction = Restriction {
-        code: UNREADABLE.into(),
-        create_time: draft.ctx.now,
+        code: code.into(),
+        create_time: now,
         ..Restriction::default()
     };
-    super::restriction::extend(&mut after, restriction);
-    Ok(after)
+    super::restriction::extend(&mut account, restriction);
+    account
 }
 
 fn revoke_all<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<(), Stop<V::Error>> {

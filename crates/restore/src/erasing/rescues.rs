@@ -42,7 +42,7 @@ impl Outlook {
         Ok(Outlook(all))
     }
 
-    /// Those who lose less with the `amended` entries.
+    /// The accounts that lose less with the `amended` entries.
     pub(crate) fn rescues(self, amended: &Later) -> Result<Vec<Rescue>, EngineError> {
         let mut found = Vec::new();
         for (rows, before) in self.0 {

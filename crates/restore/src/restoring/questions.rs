@@ -291,24 +291,22 @@ impl<'o> Asked<'o> {
             .filter(|_| self.order.purpose == Some(Purpose::Replace))
         {
             let (archive, own) = (LogArchive::new(place, cluster_id), survivor.last_log.index);
-            if let Some(end) = archive.newest(None, own).await?.filter(|end| end.last > own) {
-                return Ok(Some(format!(
-                    "warning: this node's log ends at entry {own}, but the archived log goes on until entry {}; \
+            let warning = |what: &str, end: u64| {
+                format!(
+                    "warning: this node's log ends at entry {own}, but {what} goes on until entry {end}; \
                      `holdfast backup restore {}` keeps those writes",
-                    end.last,
                     place.shown()
-                )));
+                )
+            };
+            if let Some(end) = archive.newest(None, own).await?.filter(|end| end.last > own) {
+                return Ok(Some(warning("the archived log", end.last)));
             }
             let backups = place.list().await?.into_iter().filter_map(|one| one.manifest);
             let ends = backups
                 .filter(|one| one.cluster_id == *cluster_id)
                 .filter_map(|one| Some((one.shard().ok()?.position().index, one.name)));
             if let Some((end, name)) = ends.max().filter(|(end, _)| *end > own) {
-                return Ok(Some(format!(
-                    "warning: this node's log ends at entry {own}, but the backup {name} goes on until entry {end}; \
-                     `holdfast backup restore {}` keeps those writes",
-                    place.shown()
-                )));
+                return Ok(Some(warning(&format!("the backup {name}"), end)));
             }
         }
         Ok(None)

@@ -24,7 +24,7 @@ pub(super) struct Pace {
     /// The passes in that step, and the items that they removed.
     passes: usize,
     items: usize,
-    /// The most log entries that one deadline gets in the next step. This follows the writes
+    /// The most log entries that a deadline gets in the next step. This follows the writes
     /// during the last step. If the whole debt were paid at once, logins would wait.
     pub(super) entries: usize,
 }

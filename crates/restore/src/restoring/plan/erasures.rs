@@ -79,7 +79,7 @@ pub(super) fn lines_of(name: &str, noted: Vec<Noted>, steps: &[Step]) -> Vec<(Li
 
 impl Sparing {
     /// Takes out of `later` what only spared steps have caused. Returns the names of what the state
-    /// in `view` would still lose through them, and those who are saved already.
+    /// in `view` would still lose through them, and the accounts that are already saved.
     pub(in crate::restoring) fn amend(
         &self,
         view: &Arc<dyn View>,
