@@ -123,7 +123,8 @@ const (
 	// It has what the item says.
 	SourceRow_SOURCE_ROW_UNSPECIFIED SourceRow = 0
 	// It has no such user. The account loses its identifiers and credentials, and its deletion
-	// begins. A later item undoes that, unless the account was purged.
+	// begins. It also gets the restriction `source_deleted`, because the source may have banned the
+	// user. A later item undoes that, unless the account was purged.
 	SourceRow_SOURCE_ROW_ABSENT SourceRow = 1
 	// It has a row that cannot be imported. The account must not keep its old rights, so it loses its
 	// credentials and gets the restriction `source_unreadable`. A later item undoes that.
