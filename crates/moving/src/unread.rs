@@ -16,6 +16,8 @@ use crate::view::User;
 
 /// The restriction that a mirror gives such an account. A person can lift it.
 const RESTRICTION: &str = "source_unreadable";
+/// The restriction of an account that a mirror has deleted.
+const DELETED: &str = "source_deleted";
 
 /// The words of a collision that rejects the whole row, and not just an identifier.
 const PASSKEY_TAKEN: &str = "has a passkey with this id";
@@ -98,11 +100,22 @@ fn may_have_been_bare(change: &v1::AccountChange) -> bool {
         || identifiers.all(|one| one.create_time.map(|time| (time.seconds, time.nanos)) >= changed)
 }
 
+/// Whether the change may undo a mirror's deletion, whatever identifiers the account has. A merge
+/// among `all` brings old ones, so their ages prove nothing.
+fn may_revive(change: &v1::AccountChange, all: &[v1::AccountChange]) -> bool {
+    let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
+    let merges = |one: &v1::AccountChange| one.kind() == v1::ChangeKind::Merged && one.name == change.name;
+    restrictions.any(|one| one.code == DELETED)
+        || change.kind() == v1::ChangeKind::Undeleted && all.iter().any(merges)
+}
+
 impl Session<'_> {
     /// The users whose rows the source has marked as deleted. The mirror has taken the identifiers
     /// and credentials of their accounts, so only the rows have them.
     async fn marked(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
-        let bare = changes.iter().filter(|change| may_have_been_bare(change));
+        let bare = changes
+            .iter()
+            .filter(|change| may_have_been_bare(change) || may_revive(change, changes));
         let ids = bare.map(|change| self.user_of(change)).collect();
         let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
         users.retain(|_, user| matches!(user, User::Absent { has_row: true }));

@@ -144,6 +144,9 @@ async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
         "account undelete 2",
         "account identifiers 2 --add email=new@example.com",
         "account hold 4 --case c",
+        "account undelete 4",
+        "account merge 4 5",
+        "account unrestrict 4 source_deleted",
     ] {
         site.holdfast(change, 0, "").await;
     }
