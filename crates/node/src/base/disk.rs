@@ -58,7 +58,7 @@ impl DiskGuard {
                 tracing::warn!(
                     free_bytes = free,
                     reserve_bytes,
-                    "the disk is nearly full: new accounts and items are refused"
+                    "the disk is nearly full: new accounts and items may be refused"
                 );
             } else {
                 reached!("disk.has-room-again");
@@ -93,7 +93,7 @@ impl DiskGuard {
     pub(crate) fn alarm(&self) -> Option<String> {
         self.nearly_full().then(|| {
             format!(
-                "disk nearly full: {} MiB free, {} MiB must stay free; new accounts and items are refused",
+                "disk nearly full: {} MiB free, {} MiB must stay free; new accounts and items may be refused",
                 self.free_bytes.load(Ordering::Relaxed) >> 20,
                 self.reserve_bytes.load(Ordering::Relaxed) >> 20
             )

@@ -203,7 +203,7 @@ impl Config {
         if limits.worker_threads > WORKER_THREADS_MAX {
             problems.add(
                 "limits.worker_threads",
-                format!("must be at most {WORKER_THREADS_MAX}; 0: one for each calls"),
+                format!("must be at most {WORKER_THREADS_MAX}; 0: one for each core"),
             );
         }
         if limits.max_message_bytes > 64 * 1024 * 1024 {
