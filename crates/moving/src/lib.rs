@@ -33,6 +33,7 @@ mod force;
 mod ids;
 mod importer;
 mod loader;
+mod marked;
 mod merged;
 mod pooler;
 mod problems;

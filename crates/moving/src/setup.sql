@@ -60,6 +60,10 @@ CREATE TABLE IF NOT EXISTS holdfast_move.problems (
 CREATE INDEX IF NOT EXISTS problems_to_retry ON holdfast_move.problems (try_time)
     WHERE kind IN ('collision', 'unreadable');
 
+-- The users whose accounts were not active when `put_back` wrote their rows. Only it can have marked
+-- these rows as deleted, for as long as the fence stays up.
+CREATE TABLE IF NOT EXISTS holdfast_move.inactive (user_id text PRIMARY KEY);
+
 -- Only `put_back` passes the fence. The trigger's argument is the user of `holdfast move`.
 CREATE OR REPLACE FUNCTION holdfast_move.fence() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -116,6 +120,7 @@ DECLARE
         WHERE tgname = 'holdfast_fence' AND tgenabled <> CASE WHEN is_up THEN 'A' ELSE 'D' END::"char"
         ORDER BY tgrelid);
 BEGIN
+    DELETE FROM holdfast_move.inactive WHERE NOT is_up;
     CALL holdfast_move.lock_all(tables, 'SHARE ROW EXCLUSIVE', 3);
     FOREACH one IN ARRAY tables LOOP
         EXECUTE format('ALTER TABLE %s %s TRIGGER holdfast_fence', one,
@@ -135,7 +140,8 @@ BEGIN
                WHERE pronamespace = 'holdfast_move'::regnamespace AND NOT (keeps_fence AND proname = 'fence') LOOP
         EXECUTE format('DROP ROUTINE %s CASCADE', one);
     END LOOP;
-    DROP TABLE holdfast_move.state, holdfast_move.timeline, holdfast_move.queue, holdfast_move.problems;
+    DROP TABLE holdfast_move.state, holdfast_move.timeline, holdfast_move.queue, holdfast_move.problems,
+               holdfast_move.inactive;
     IF NOT keeps_fence THEN
         DROP SCHEMA holdfast_move;
     END IF;

@@ -12,12 +12,9 @@ use tokio_postgres::Client;
 use crate::Attempt;
 use crate::problems::{COLLISION, DIFFERS, HELD, Problem, UNREADABLE};
 use crate::session::Session;
-use crate::view::User;
 
 /// The restriction that a mirror gives such an account. A person can lift it.
 const RESTRICTION: &str = "source_unreadable";
-/// The restriction of an account that a mirror has deleted.
-const DELETED: &str = "source_deleted";
 
 /// The words of a collision that rejects the whole row, and not just an identifier.
 const PASSKEY_TAKEN: &str = "has a passkey with this id";
@@ -91,37 +88,7 @@ fn is_restricted(account: &v1::Account) -> bool {
     account.restrictions.iter().any(|one| one.code == RESTRICTION)
 }
 
-/// Whether the account may have had no identifier before the change. One whose row `put_back` has
-/// marked keeps its identifiers. A change shows the account as it is now, so their ages decide.
-fn may_have_been_bare(change: &v1::AccountChange) -> bool {
-    let changed = change.change_time.map(|time| (time.seconds, time.nanos));
-    let mut identifiers = change.account.iter().flat_map(|account| &account.identifiers);
-    matches!(change.kind(), v1::ChangeKind::Created | v1::ChangeKind::Snapshot)
-        || identifiers.all(|one| one.create_time.map(|time| (time.seconds, time.nanos)) >= changed)
-}
-
-/// Whether the change may undo a mirror's deletion, whatever identifiers the account has. A merge
-/// among `all` brings old ones, so their ages prove nothing.
-fn may_revive(change: &v1::AccountChange, all: &[v1::AccountChange]) -> bool {
-    let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
-    let merges = |one: &v1::AccountChange| one.kind() == v1::ChangeKind::Merged && one.name == change.name;
-    restrictions.any(|one| one.code == DELETED)
-        || change.kind() == v1::ChangeKind::Undeleted && all.iter().any(merges)
-}
-
 impl Session<'_> {
-    /// The users whose rows the source has marked as deleted. The mirror has taken the identifiers
-    /// and credentials of their accounts, so only the rows have them.
-    async fn marked(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
-        let bare = changes
-            .iter()
-            .filter(|change| may_have_been_bare(change) || may_revive(change, changes));
-        let ids = bare.map(|change| self.user_of(change)).collect();
-        let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
-        users.retain(|_, user| matches!(user, User::Absent { has_row: true }));
-        Ok(users.into_keys().collect())
-    }
-
     /// Restricts the accounts that these changes bring to life, because their rows may have a ban.
     pub(crate) async fn restrict_revived(&self, withheld: &[v1::AccountChange]) -> Attempt<()> {
         use v1::AccountState::{Active, Suspended};
@@ -152,11 +119,11 @@ impl Session<'_> {
     ) -> Attempt<Vec<v1::AccountChange>> {
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
         let mut unread = among(self.db, &ids).await?;
+        unread.extend(self.marked_by_source(&ids.iter().cloned().collect()).await?);
         // A standby may have missed the problem. The survivor of a merge has none yet.
         for (change, id) in changes.iter().zip(ids) {
             unread.extend(change.account.as_ref().is_some_and(is_restricted).then_some(id));
         }
-        unread.extend(self.marked(changes).await?);
         let withheld = changes.extract_if(.., |change| {
             let lives = |account: &v1::Account| account.state() != v1::AccountState::Deleted;
             change.account.as_ref().is_some_and(lives) && unread.contains(&self.user_of(change))

@@ -1,7 +1,7 @@
 //! Rows that were unreadable at the switch, and so have what their accounts never got.
 
 use super::silent_losses::PASSKEY;
-use super::site::small_shop;
+use super::site::{Site, small_shop};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_purge_changes_a_row_that_its_account_never_got() {
@@ -113,18 +113,61 @@ async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
     site.expect("switch", 0, "").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
-    let Some(site) = small_shop("a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge").await else {
-        return;
-    };
+/// A shop that marks deleted users with the plan `gone`. So does its `put_back`.
+async fn marking_shop(name: &str) -> Option<Site> {
+    let site = small_shop(name).await?;
+    let marking = "IF account->>'state' = 'PENDING_DELETION' THEN
+                       UPDATE users SET plan = 'gone' WHERE id = who;
+                       RETURN;
+                   END IF;
+                   IF account->>'state' NOT IN";
     site.sql(
         &include_str!("../../../examples/moving/move.sql")
             .replace("CREATE ", "CREATE OR REPLACE ")
-            .replace("AS consents", "AS consents, plan = 'gone' AS deleted"),
+            .replace("AS consents", "AS consents, plan = 'gone' AS deleted")
+            .replace("IF account->>'state' NOT IN", marking)
+            .replace(":= FOUND", ":= FOUND OR 'deletion' = ANY (changed)"),
     );
     std::fs::remove_file(site.cluster.path().join("mapping.toml")).unwrap();
     site.expect("check", 0, "").await;
+    Some(site)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn put_back_clears_its_own_marks_until_the_source_takes_writes_again() {
+    let Some(site) = marking_shop("put_back_clears_its_own_marks").await else {
+        return;
+    };
+    site.sql("UPDATE users SET email = NULL, email_verified = false WHERE id = 3");
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    for id in [2, 3] {
+        for (command, test) in [("delete", "="), ("undelete", "IS DISTINCT FROM")] {
+            site.holdfast(&format!("account {command} {id}"), 0, "").await;
+            site.until(&format!("SELECT plan {test} 'gone' FROM users WHERE id = {id}"))
+                .await;
+        }
+    }
+    site.expect("back", 0, "").await;
+
+    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id = 2");
+    let row = "SELECT users FROM users WHERE id = 2";
+    let before = site.sql(row);
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account undelete 2", 0, "").await;
+    site.until("SELECT count(*) = 1 FROM holdfast_move.problems WHERE kind = 'unreadable'")
+        .await;
+    assert_eq!(site.sql(row), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
+    let Some(site) = marking_shop("a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge").await
+    else {
+        return;
+    };
     let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 3, 4)");

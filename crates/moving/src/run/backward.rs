@@ -16,6 +16,7 @@ use holdfast_wire::convert::changes;
 use super::Inspection;
 use super::witness::{SILENCE_MAX, Witness};
 use crate::importer::Importer;
+use crate::marked::Marks;
 use crate::problems::{self, Open};
 use crate::put_back::{self, PutBack};
 use crate::queue;
@@ -158,6 +159,7 @@ impl Session<'_> {
         let withheld: Vec<String> = withheld.iter().map(|change| self.user_of(change)).collect();
         let written = message.changes.iter().map(|change| self.user_of(change));
         let ids: Vec<String> = written.chain(withheld.clone()).collect();
+        let marks = Marks::of(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -166,6 +168,7 @@ impl Session<'_> {
             return Ok(db.batch_execute("ROLLBACK").await?);
         }
         put_back.call(db, &calls).await?;
+        marks.store(db).await?;
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
         unread::reopen(db, &ids, &withheld).await?;
