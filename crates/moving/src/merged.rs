@@ -80,25 +80,41 @@ impl Session<'_> {
 
     /// The merge of this account, if its last survivor is purged.
     async fn erased_with_survivor(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
-        let (mut name, mut merge) = (format!("{}/accounts/{id}", self.of.realm), None);
+        let line = self.line_from(format!("{}/accounts/{id}", self.of.realm)).await?;
+        let merged = line.accounts.into_iter().next().filter(|_| line.ends_purged);
+        Ok(merged.map(|account| v1::AccountChange {
+            name: account.name.clone(),
+            account: Some(account),
+            ..Default::default()
+        }))
+    }
+
+    /// Follows the merges from the account with this name. An empty name has no accounts.
+    pub(crate) async fn line_from(&self, mut name: String) -> Attempt<Line> {
+        let mut line = Line::default();
         while !name.is_empty() {
             let request = v1::GetAccountRequest {
-                name,
+                name: std::mem::take(&mut name),
                 ..Default::default()
             };
-            let account = match self.of.client.get_account(request, &self.of.call).await {
-                Err(error) if error.reason == "ACCOUNT_PURGED" => return Ok(merge),
+            match self.of.client.get_account(request, &self.of.call).await {
+                Err(error) if error.reason == "ACCOUNT_PURGED" => line.ends_purged = true,
                 // A restored cluster may lack it. The problem stays.
-                Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => break,
-                found => found?.account.unwrap_or_default(),
-            };
-            name = account.merged_into.clone();
-            merge.get_or_insert(v1::AccountChange {
-                name: account.name.clone(),
-                account: Some(account),
-                ..Default::default()
-            });
+                Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => {}
+                found => {
+                    let account = found?.account.unwrap_or_default();
+                    name.clone_from(&account.merged_into);
+                    line.accounts.push(account);
+                }
+            }
         }
-        Ok(None)
+        Ok(line)
     }
+}
+
+/// Accounts of which each is merged into the next.
+#[derive(Default)]
+pub(crate) struct Line {
+    pub(crate) accounts: Vec<v1::Account>,
+    pub(crate) ends_purged: bool,
 }

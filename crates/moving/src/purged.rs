@@ -3,21 +3,29 @@
 //! A closed realm still allows purges, and no trigger reports them. So `verify` and each step look
 //! for such rows. They list the accounts, because the change log may no longer have the purges.
 
-use holdfast_client::v1;
+use holdfast_client::v1::AccountState::{Deleted, Merged};
 
 use crate::problems::{HELD, PURGED};
 use crate::session::Session;
+use crate::view::User;
 use crate::{Attempt, queue};
 
 impl Session<'_> {
     /// Gives exactly these rows the problem [`PURGED`].
     pub(crate) async fn find_purged(&self) -> Attempt<()> {
-        let Session { db, view, .. } = self;
+        let Session { db, view, of } = self;
         let (mut found, mut next) = (Vec::new(), Some(String::new()));
         while let Some(token) = next {
-            let (ids, later) = self.account_ids(&[v1::AccountState::Deleted], token).await?;
+            let (ids, later) = self.account_ids(&[Deleted, Merged], token).await?;
             let users = view.users(db, &ids).await?;
-            found.extend(ids.into_iter().filter(|id| users[id].has_row()));
+            for id in ids.into_iter().filter(|id| users[id].has_row()) {
+                let line = Box::pin(self.line_from(format!("{}/accounts/{id}", of.realm))).await?;
+                let is_merged = !line.accounts.is_empty();
+                // A comparison finds the row of a merged account, unless it is marked as deleted.
+                if !is_merged || line.ends_purged && matches!(users[&id], User::Absent { .. }) {
+                    found.push(id);
+                }
+            }
             next = later;
         }
         let sql = format!(

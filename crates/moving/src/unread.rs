@@ -90,16 +90,21 @@ fn is_restricted(account: &v1::Account) -> bool {
 
 impl Session<'_> {
     /// Restricts the accounts that these changes bring to life, because their rows may have a ban.
+    /// If one has been merged since, its survivor gets the restriction.
     pub(crate) async fn restrict_revived(&self, withheld: &[v1::AccountChange]) -> Attempt<()> {
         use v1::AccountState::{Active, Suspended};
-        use v1::ChangeKind::{Created, Undeleted};
+        use v1::ChangeKind::{Created, MergeUndone, Undeleted};
         for change in withheld {
-            let lives = |one: &v1::Account| matches!(one.state(), Active | Suspended) && !is_restricted(one);
-            if !matches!(change.kind(), Created | Undeleted) || !change.account.as_ref().is_some_and(lives) {
+            let (Created | MergeUndone | Undeleted, Some(account)) = (change.kind(), &change.account) else {
+                continue;
+            };
+            let survivors = Box::pin(self.line_from(account.merged_into.clone())).await?;
+            let account = survivors.accounts.last().unwrap_or(account);
+            if !matches!(account.state(), Active | Suspended) || is_restricted(account) {
                 continue;
             }
             let request = v1::AddRestrictionRequest {
-                name: change.name.clone(),
+                name: account.name.clone(),
                 code: RESTRICTION.into(),
                 ..Default::default()
             };

@@ -116,7 +116,7 @@ async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
 /// A shop that marks deleted users with the plan `gone`. So does its `put_back`.
 async fn marking_shop(name: &str) -> Option<Site> {
     let site = small_shop(name).await?;
-    let marking = "IF account->>'state' = 'PENDING_DELETION' THEN
+    let marking = "IF account->>'state' IN ('PENDING_DELETION', 'MERGED') THEN
                        UPDATE users SET plan = 'gone' WHERE id = who;
                        RETURN;
                    END IF;
@@ -214,4 +214,54 @@ async fn a_user_that_the_source_has_deleted_comes_back_restricted() {
     drop(run);
     site.holdfast("account undelete 2", 0, "").await;
     site.holdfast("account get 2", 0, "source_deleted").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_merge_and_no_unmerge_escapes_the_ban_in_a_marked_row() {
+    let Some(site) = marking_shop("no_merge_and_no_unmerge_escapes_the_ban").await else {
+        return;
+    };
+    // The survivor's row can hold only one address.
+    site.sql("UPDATE users SET email = NULL, email_verified = false WHERE id = 2");
+    let run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account merge 1 2", 0, "").await;
+    site.expect("back", 0, "").await;
+    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 4)");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    drop(run);
+    for change in [
+        "unmerge 2",
+        "undelete 4",
+        "unrestrict 4 source_deleted",
+        "merge 3 4",
+    ] {
+        site.holdfast(&format!("account {change}"), 0, "").await;
+    }
+    let _run = site.spawn("run");
+    site.until("SELECT count(*) = 3 FROM holdfast_move.problems WHERE kind = 'unreadable'")
+        .await;
+    site.holdfast("account get 2", 0, "source_unreadable").await;
+    site.holdfast("account get 3", 0, "source_unreadable").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_marked_row_of_a_merged_account_is_named_once_its_survivor_is_purged() {
+    let Some(site) = marking_shop("the_marked_row_of_a_merged_account_is_named").await else {
+        return;
+    };
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.holdfast("account merge 1 2", 0, "").await;
+    site.holdfast("account purge 1 --reason asked", 0, "").await;
+    site.until("SELECT count(*) = 0 FROM users WHERE id = 1").await;
+    site.expect("verify", 7, "its row remains").await;
+    site.sql(
+        "SET SESSION AUTHORIZATION mover; SET holdfast_move.putting_back = on;
+         DELETE FROM users WHERE id = 2",
+    );
+    site.expect("verify", 0, "").await;
 }
