@@ -1,7 +1,7 @@
 //! Rows that are marked as deleted, and which side has marked them.
 //!
 //! If the source did, the mirror has taken the identifiers and credentials of the account, so only
-//! the row has them. If `put_back` did, the account has all that the row has. An account does not
+//! the row has them. If `put_back` did, the account has all that the row has. An account may not
 //! show the difference, so `holdfast_move.inactive` lists the rows that `put_back` may have marked.
 
 use std::collections::BTreeSet;
@@ -20,11 +20,21 @@ async fn has_table(db: &Client) -> Attempt<bool> {
     Ok(db.query_one(sql, &[]).await?.get(0))
 }
 
+fn was_deleted_by_source(change: &v1::AccountChange) -> bool {
+    let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
+    restrictions.any(|one| one.code == "source_deleted")
+}
+
 impl Session<'_> {
-    /// The users among `ids` whose rows the source has marked.
-    pub(crate) async fn marked_by_source(&self, ids: &BTreeSet<String>) -> Attempt<Vec<String>> {
-        let mut users = Box::pin(self.view.users(self.db, ids)).await?;
-        users.retain(|_, user| matches!(user, User::Absent { has_row: true }));
+    /// The changed users whose rows the source has marked, even if a person has cleared the mark.
+    pub(crate) async fn marked_by_source(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
+        let ids = changes.iter().map(|change| self.user_of(change)).collect();
+        let deleted = changes.iter().filter(|change| was_deleted_by_source(change));
+        let deleted: BTreeSet<String> = deleted.map(|change| self.user_of(change)).collect();
+        let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
+        users.retain(|id, user| {
+            user.has_row() && (matches!(user, User::Absent { .. }) || deleted.contains(id))
+        });
         let marked: Vec<String> = users.into_keys().collect();
         if marked.is_empty() || !has_table(self.db).await? {
             return Ok(marked);

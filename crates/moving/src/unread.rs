@@ -124,7 +124,7 @@ impl Session<'_> {
     ) -> Attempt<Vec<v1::AccountChange>> {
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
         let mut unread = among(self.db, &ids).await?;
-        unread.extend(self.marked_by_source(&ids.iter().cloned().collect()).await?);
+        unread.extend(self.marked_by_source(changes).await?);
         // A standby may have missed the problem. The survivor of a merge has none yet.
         for (change, id) in changes.iter().zip(ids) {
             unread.extend(change.account.as_ref().is_some_and(is_restricted).then_some(id));

@@ -265,3 +265,27 @@ async fn the_marked_row_of_a_merged_account_is_named_once_its_survivor_is_purged
     );
     site.expect("verify", 0, "").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_whose_mark_is_cleared_before_the_undelete_keeps_its_data() {
+    let Some(site) = marking_shop("a_row_whose_mark_is_cleared_before_the_undelete").await else {
+        return;
+    };
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 3)");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    site.sql(
+        "SET SESSION AUTHORIZATION mover; SET holdfast_move.putting_back = on;
+         UPDATE users SET plan = 'free' WHERE id IN (2, 3)",
+    );
+    let rows = "SELECT array_agg(users ORDER BY id) FROM users";
+    let before = site.sql(rows);
+    site.holdfast("account undelete 2", 0, "").await;
+    site.until("SELECT count(*) = 1 FROM holdfast_move.problems WHERE kind = 'unreadable'")
+        .await;
+    site.expect("verify --repair", 7, "never got this row").await;
+    site.holdfast("account get 2", 0, "source_unreadable").await;
+    assert_eq!(site.sql(rows), before);
+}
