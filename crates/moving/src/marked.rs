@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_client::v1;
-use holdfast_client::v1::AccountState::{Active, Deleted};
+use holdfast_client::v1::AccountState::{Active, Deleted, Suspended};
 use tokio_postgres::Client;
 
 use crate::Attempt;
@@ -20,20 +20,27 @@ async fn has_table(db: &Client) -> Attempt<bool> {
     Ok(db.query_one(sql, &[]).await?.get(0))
 }
 
-fn was_deleted_by_source(change: &v1::AccountChange) -> bool {
-    let mut restrictions = change.account.iter().flat_map(|account| &account.restrictions);
-    restrictions.any(|one| one.code == "source_deleted")
+/// Whether the account lives, although the source has deleted it. One that is still deleted must
+/// reach its row, because a standby may have missed the deletion.
+fn is_revived(account: &v1::Account) -> bool {
+    account.state() == Suspended
+        && account
+            .restrictions
+            .iter()
+            .any(|one| one.code == "source_deleted")
 }
 
 impl Session<'_> {
     /// The changed users whose rows the source has marked, even if a person has cleared the mark.
     pub(crate) async fn marked_by_source(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
         let ids = changes.iter().map(|change| self.user_of(change)).collect();
-        let deleted = changes.iter().filter(|change| was_deleted_by_source(change));
-        let deleted: BTreeSet<String> = deleted.map(|change| self.user_of(change)).collect();
+        let revived = changes
+            .iter()
+            .filter(|change| change.account.as_ref().is_some_and(is_revived));
+        let revived: BTreeSet<String> = revived.map(|change| self.user_of(change)).collect();
         let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
         users.retain(|id, user| {
-            user.has_row() && (matches!(user, User::Absent { .. }) || deleted.contains(id))
+            user.has_row() && (matches!(user, User::Absent { .. }) || revived.contains(id))
         });
         let marked: Vec<String> = users.into_keys().collect();
         if marked.is_empty() || !has_table(self.db).await? {

@@ -273,12 +273,12 @@ async fn a_row_whose_mark_is_cleared_before_the_undelete_keeps_its_data() {
     };
     let _run = site.spawn("run");
     site.expect("verify", 0, "").await;
-    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 3)");
+    site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id = 2");
     site.expect("verify", 0, "").await;
     site.expect("switch", 0, "").await;
     site.sql(
         "SET SESSION AUTHORIZATION mover; SET holdfast_move.putting_back = on;
-         UPDATE users SET plan = 'free' WHERE id IN (2, 3)",
+         UPDATE users SET plan = 'free' WHERE id = 2",
     );
     let rows = "SELECT array_agg(users ORDER BY id) FROM users";
     let before = site.sql(rows);
