@@ -326,6 +326,19 @@ mod tests {
     }
 
     #[test]
+    fn the_readme_repeats_the_published_figures() {
+        let page = include_str!("../../../docs/performance.md");
+        let (_, rest) = include_str!("../../../README.md")
+            .split_once("## Performance")
+            .unwrap();
+        let (_, table) = rest.split_once("--:|\n").unwrap();
+        for row in table.split_once("\n\n").unwrap().0.lines() {
+            let (_, figures) = row.split_once(" | ").unwrap();
+            assert!(page.contains(&format!("logins per second | {figures}")), "{row}");
+        }
+    }
+
+    #[test]
     fn the_example_of_the_page_is_a_scenario() {
         let (_, rest) = include_str!("../../README.md").split_once("```toml").unwrap();
         let scenario = Scenario::parse(rest.split_once("```").unwrap().0).unwrap();

@@ -23,7 +23,7 @@ use crate::view::{self, Columns, User, View};
 use crate::{Attempt, Move, Progress, catalog, encoding, once, problems, realm, timeline, told};
 
 /// What `docs/sizing.md` and `docs/performance.md` give for a realistic account.
-const ACCOUNT_BYTES: u64 = 707;
+const ACCOUNT_BYTES: u64 = 704;
 const USERS_PER_SECOND: u32 = 5_000;
 
 /// Further kinds of findings are counted together.
