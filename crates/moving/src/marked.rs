@@ -7,48 +7,73 @@
 use std::collections::BTreeSet;
 
 use holdfast_client::v1;
-use holdfast_client::v1::AccountState::{Active, Deleted, Suspended};
+use holdfast_client::v1::AccountState::{Active, Deleted, PendingDeletion, Suspended};
+use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Undeleted};
 use tokio_postgres::Client;
 
 use crate::Attempt;
 use crate::session::Session;
-use crate::view::User;
+use crate::unread::has_restriction;
+use crate::view::{User, Users};
 
-/// The SQL of release 0.4.0 lacks the table. Every mark then counts as the source's.
-async fn has_table(db: &Client) -> Attempt<bool> {
+/// The SQL of release 0.4.0 lacks the table and `with_rows`. Every mark that the view shows then
+/// counts as the source's.
+async fn is_set_up(db: &Client) -> Attempt<bool> {
     let sql = "SELECT to_regclass('holdfast_move.inactive') IS NOT NULL";
     Ok(db.query_one(sql, &[]).await?.get(0))
+}
+
+/// The users that a table has but the view hides, as with `WHERE deleted_at IS NULL`.
+pub(crate) async fn hidden_among(db: &Client, users: &Users) -> Attempt<BTreeSet<String>> {
+    let ids: Vec<&String> = users.keys().filter(|id| !users[*id].has_row()).collect();
+    if ids.is_empty() || !is_set_up(db).await? {
+        return Ok(BTreeSet::new());
+    }
+    let sql = "SELECT id FROM holdfast_move.with_rows($1) id WHERE id = ANY ($1)";
+    let rows = db.query(sql, &[&ids]).await?;
+    Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
 /// Whether the account lives, although the source has deleted it. One that is still deleted must
 /// reach its row, because a standby may have missed the deletion.
 fn is_revived(account: &v1::Account) -> bool {
-    account.state() == Suspended
-        && account
-            .restrictions
-            .iter()
-            .any(|one| one.code == "source_deleted")
+    account.state() == Suspended && has_restriction(account, "source_deleted")
+}
+
+/// Whether the account was missing, deleted or merged before this change.
+fn was_gone(change: &v1::AccountChange) -> bool {
+    match change.kind() {
+        Created | Undeleted | MergeUndone => true,
+        DeletionRequested => false,
+        _ => change.account.as_ref().map(v1::Account::state) == Some(PendingDeletion),
+    }
 }
 
 impl Session<'_> {
     /// The changed users whose rows the source has marked, even if a person has cleared the mark.
     pub(crate) async fn marked_by_source(&self, changes: &[v1::AccountChange]) -> Attempt<Vec<String>> {
+        let Session { db, view, .. } = self;
         let ids = changes.iter().map(|change| self.user_of(change)).collect();
-        let revived = changes
-            .iter()
-            .filter(|change| change.account.as_ref().is_some_and(is_revived));
-        let revived: BTreeSet<String> = revived.map(|change| self.user_of(change)).collect();
-        let mut users = Box::pin(self.view.users(self.db, &ids)).await?;
-        users.retain(|id, user| {
-            user.has_row() && (matches!(user, User::Absent { .. }) || revived.contains(id))
-        });
-        let marked: Vec<String> = users.into_keys().collect();
-        if marked.is_empty() || !has_table(self.db).await? {
+        let users = Box::pin(view.users(db, &ids)).await?;
+        let hidden = hidden_among(db, &users).await?;
+        let is_marked = |change: &&v1::AccountChange| {
+            let id = self.user_of(change);
+            let is_revived = change.account.as_ref().is_some_and(is_revived);
+            match users[&id] {
+                User::Present(_) | User::Unreadable(_) => is_revived,
+                User::Absent { has_row: true } => true,
+                // The view may hide a living user for another reason, which this change may end.
+                User::Absent { .. } => hidden.contains(&id) && (is_revived || was_gone(change)),
+            }
+        };
+        let marked = changes.iter().filter(is_marked);
+        let marked: Vec<String> = marked.map(|change| self.user_of(change)).collect();
+        if marked.is_empty() || !is_set_up(db).await? {
             return Ok(marked);
         }
         let sql = "SELECT id FROM unnest($1::text[]) id
                    WHERE NOT EXISTS (SELECT FROM holdfast_move.inactive WHERE user_id = id)";
-        let rows = self.db.query(sql, &[&marked]).await?;
+        let rows = db.query(sql, &[&marked]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 }
@@ -76,7 +101,7 @@ impl Marks {
 
     /// Belongs into the transaction that puts the changes back.
     pub(crate) async fn store(&self, db: &Client) -> Attempt<()> {
-        if self.inactive.is_empty() && self.purged.is_empty() || !has_table(db).await? {
+        if self.inactive.is_empty() && self.purged.is_empty() || !is_set_up(db).await? {
             return Ok(());
         }
         let sql = "INSERT INTO holdfast_move.inactive SELECT unnest($1::text[]) ON CONFLICT DO NOTHING";

@@ -8,7 +8,7 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use crate::problems::{HELD, PURGED};
 use crate::session::Session;
 use crate::view::User;
-use crate::{Attempt, queue};
+use crate::{Attempt, marked, queue};
 
 impl Session<'_> {
     /// Gives exactly these rows the problem [`PURGED`].
@@ -16,15 +16,19 @@ impl Session<'_> {
         let Session { db, view, of } = self;
         let (mut found, mut next) = (Vec::new(), Some(String::new()));
         while let Some(token) = next {
-            let (ids, later) = self.account_ids(&[Deleted, Merged], token).await?;
-            let users = view.users(db, &ids).await?;
-            for id in ids.into_iter().filter(|id| users[id].has_row()) {
-                let line = Box::pin(self.line_from(format!("{}/accounts/{id}", of.realm))).await?;
-                let is_merged = !line.accounts.is_empty();
-                // A comparison finds the row of a merged account, unless it is marked as deleted.
-                if !is_merged || line.ends_purged && matches!(users[&id], User::Absent { .. }) {
-                    found.push(id);
-                }
+            let (states, later) = self.account_ids(&[Deleted, Merged], token).await?;
+            let users = view.users(db, &states.keys().cloned().collect()).await?;
+            let hidden = marked::hidden_among(db, &users).await?;
+            for (id, state) in states {
+                let is_marked = matches!(users[&id], User::Absent { has_row: true }) || hidden.contains(&id);
+                let name = format!("{}/accounts/{id}", of.realm);
+                let remains = match state {
+                    // A comparison finds its row, unless that is marked as deleted.
+                    Merged => is_marked && Box::pin(self.line_from(name)).await?.ends_purged,
+                    // A hidden row may be an emptied one, which stays for foreign keys.
+                    _ => users[&id].has_row(),
+                };
+                found.extend(remains.then_some(id));
             }
             next = later;
         }

@@ -23,7 +23,7 @@ use crate::queue::Entries;
 use crate::session::{Lock, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
-use crate::{Attempt, Move, once, pooler, problems, realm, timeline, told, unread};
+use crate::{Attempt, Move, marked, once, pooler, problems, realm, timeline, told, unread};
 
 /// How often `run` looks at the realm, the view and the fence.
 const INSPECTION: Duration = Duration::from_secs(1);
@@ -330,7 +330,7 @@ impl Session<'_> {
         ids: &BTreeSet<String>,
         is_switched: bool,
     ) -> Attempt<()> {
-        let users = self.view.users(self.db, ids).await?;
+        let mut users = self.view.users(self.db, ids).await?;
         let results = comparer.send(&users).await?;
         let mut found = problems::of(&users, &results);
         // An acceptance holds only while the description stays the same.
@@ -344,6 +344,10 @@ impl Session<'_> {
         }
         unread::keep_kinds(self.db, &mut found, is_switched).await?;
         Box::pin(self.name_merged(&mut found)).await?;
+        // A hidden row keeps its problem, like one that is marked as deleted.
+        for id in marked::hidden_among(self.db, &users).await? {
+            users.insert(id, User::Absent { has_row: true });
+        }
         problems::store(self.db, &users, &found, false).await
     }
 

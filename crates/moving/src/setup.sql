@@ -128,6 +128,30 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Those of the IDs that a table has, even if the view hides them. The user of `holdfast move` may
+-- have no right to read the tables.
+CREATE OR REPLACE FUNCTION holdfast_move.with_rows(ids text[]) RETURNS SETOF text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    one record;
+    -- An index serves only values of its own kind.
+    numbers bigint[] := ARRAY(SELECT id FROM unnest(ids) id
+                              WHERE CASE WHEN id ~ '^-?[0-9]+$' THEN abs(id::numeric) < 2.0 ^ 63 END);
+    uuids uuid[] := ARRAY(SELECT id FROM unnest(ids) id WHERE id ~ '^([0-9a-f]{{4}}-?){{7}}[0-9a-f]{{4}}$');
+BEGIN
+    FOR one IN SELECT tgrelid::regclass, attname,
+                      CASE WHEN typcategory = 'N' THEN '= ANY ($2)'
+                           WHEN 'uuid'::regtype IN (t.oid, typbasetype) THEN '= ANY ($3)'
+                           ELSE '::text = ANY ($1)' END AS test
+               FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid
+               JOIN pg_attribute ON attrelid = tgrelid AND strpos(prosrc, format('(OLD.%I::text)', attname)) > 0
+               JOIN pg_type t ON t.oid = atttypid
+               WHERE tgname = 'holdfast_queue' AND tgparentid = 0 LOOP
+        RETURN QUERY EXECUTE format('SELECT DISTINCT %1$I::text FROM %2$s WHERE %1$I %3$s',
+                                    one.attname, one.tgrelid, one.test) USING ids, numbers, uuids;
+    END LOOP;
+END $$;
+
 -- For `holdfast move finish`.
 CREATE OR REPLACE FUNCTION holdfast_move.remove(keeps_fence boolean) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
@@ -196,8 +220,8 @@ DO $$ BEGIN
     PERFORM holdfast_move.set_fence(phase NOT IN ('mirroring', 'forced')) FROM holdfast_move.state;
 END $$;
 
-REVOKE ALL ON FUNCTION holdfast_move.set_fence, holdfast_move.remove FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION holdfast_move.set_fence, holdfast_move.remove TO {mover};
+REVOKE ALL ON FUNCTION holdfast_move.set_fence, holdfast_move.with_rows, holdfast_move.remove FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION holdfast_move.set_fence, holdfast_move.with_rows, holdfast_move.remove TO {mover};
 GRANT USAGE ON SCHEMA holdfast_move TO {mover};
 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA holdfast_move TO {mover};
 COMMIT;

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_client::v1;
+use holdfast_sinks::Trouble;
 use tokio_postgres::Client;
 
 use crate::Attempt;
@@ -84,8 +85,12 @@ pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String])
     Ok(())
 }
 
+pub(crate) fn has_restriction(account: &v1::Account, code: &str) -> bool {
+    account.restrictions.iter().any(|one| one.code == code)
+}
+
 fn is_restricted(account: &v1::Account) -> bool {
-    account.restrictions.iter().any(|one| one.code == RESTRICTION)
+    has_restriction(account, RESTRICTION)
 }
 
 impl Session<'_> {
@@ -111,6 +116,11 @@ impl Session<'_> {
             match Box::pin(self.of.client.add_restriction(request, &self.of.call)).await {
                 // `back` has closed the realm. The user's problem stops it.
                 Err(error) if error.reason == "REALM_MIRRORED" => {}
+                // The next attempt reads the account again.
+                Err(error) if ["STATE_FORBIDS", "ACCOUNT_PURGED"].contains(&error.reason.as_str()) => {
+                    let why = format!("{} has changed before it could be restricted", account.name);
+                    return Err(Trouble::Passing(why));
+                }
                 added => drop(added?),
             }
         }

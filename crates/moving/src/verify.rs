@@ -3,7 +3,7 @@
 //! Rows change during the comparison, so a difference may be temporary. Its user is queued, and
 //! `run` compares that user again. A difference that outlasts the changes on their way is real.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
 use holdfast_client::v1;
@@ -208,7 +208,7 @@ impl Session<'_> {
         let (mut count, mut next) = (0, Some(String::new()));
         while let Some(token) = next {
             let (ids, later) = self.account_ids(&states, token).await?;
-            let rowless = Vec::from_iter(view.lacking(db, ids).await?);
+            let rowless = Vec::from_iter(view.lacking(db, ids.into_keys().collect()).await?);
             queue::add(db, &rowless, !repair).await?;
             count += rowless.len() as u64;
             next = later;
@@ -221,7 +221,7 @@ impl Session<'_> {
         &self,
         states: &[v1::AccountState],
         page_token: String,
-    ) -> Attempt<(BTreeSet<String>, Option<String>)> {
+    ) -> Attempt<(BTreeMap<String, v1::AccountState>, Option<String>)> {
         let Session { view, of, .. } = self;
         let request = v1::ListAccountsRequest {
             parent: of.realm.clone(),
@@ -229,12 +229,15 @@ impl Session<'_> {
             page_token,
             states: states.iter().copied().map(i32::from).collect(),
             read_mask: Some(prost_types::FieldMask {
-                paths: vec!["account_id".to_owned()],
+                paths: vec!["account_id".to_owned(), "state".to_owned()],
             }),
             ..v1::ListAccountsRequest::default()
         };
         let page = of.client.list_accounts(request, &of.call).await?;
-        let ids = page.accounts.iter().map(|one| view.spelled(&one.account_id));
+        let ids = page
+            .accounts
+            .iter()
+            .map(|one| (view.spelled(&one.account_id), one.state()));
         let next = Some(page.next_page_token).filter(|token| !token.is_empty());
         Ok((ids.collect(), next))
     }

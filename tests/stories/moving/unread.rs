@@ -115,6 +115,11 @@ async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
 
 /// A shop that marks deleted users with the plan `gone`. So does its `put_back`.
 async fn marking_shop(name: &str) -> Option<Site> {
+    shop_that_shows("true", name).await
+}
+
+/// The same, with a view of only the users that meet a condition.
+pub(super) async fn shop_that_shows(condition: &str, name: &str) -> Option<Site> {
     let site = small_shop(name).await?;
     let marking = "IF account->>'state' IN ('PENDING_DELETION', 'MERGED') THEN
                        UPDATE users SET plan = 'gone' WHERE id = who;
@@ -125,6 +130,7 @@ async fn marking_shop(name: &str) -> Option<Site> {
         &include_str!("../../../examples/moving/move.sql")
             .replace("CREATE ", "CREATE OR REPLACE ")
             .replace("AS consents", "AS consents, plan = 'gone' AS deleted")
+            .replace("FROM users;", &format!("FROM users WHERE {condition};"))
             .replace("IF account->>'state' NOT IN", marking)
             .replace(":= FOUND", ":= FOUND OR 'deletion' = ANY (changed)"),
     );
