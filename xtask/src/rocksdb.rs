@@ -311,7 +311,7 @@ struct Done {
 
 impl Progress {
     fn new(files: usize) -> Self {
-        println!("Compiling RocksDB once for this machine. This takes about six minutes on two cores.");
+        println!("Compiling RocksDB once for this machine. This takes 6 to 15 minutes on two cores.");
         Progress {
             files,
             done: Mutex::default(),

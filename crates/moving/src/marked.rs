@@ -10,11 +10,12 @@ use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Active, Deleted, PendingDeletion, Suspended};
 use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Undeleted};
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
-use crate::Attempt;
 use crate::session::Session;
 use crate::unread::has_restriction;
 use crate::view::{User, Users};
+use crate::{Attempt, refusal, told};
 
 /// The SQL of release 0.4.0 lacks the table and `with_rows`. Every mark that the view shows then
 /// counts as the source's.
@@ -30,8 +31,13 @@ pub(crate) async fn hidden_among(db: &Client, users: &Users) -> Attempt<BTreeSet
         return Ok(BTreeSet::new());
     }
     let sql = "SELECT id FROM holdfast_move.with_rows($1) id WHERE id = ANY ($1)";
-    let rows = db.query(sql, &[&ids]).await?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    match db.query(sql, &[&ids]).await {
+        Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Err(refusal(
+            told(&error.into()),
+            "give the function holdfast_move.with_rows an owner that may read all rows of the tables",
+        )),
+        rows => Ok(rows?.iter().map(|row| row.get(0)).collect()),
+    }
 }
 
 /// Whether the account lives, although the source has deleted it. One that is still deleted must

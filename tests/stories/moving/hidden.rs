@@ -56,7 +56,7 @@ async fn a_row_that_put_back_has_hidden_still_takes_changes() {
     let Some(site) = shop_that_shows(&condition, "a_row_that_put_back_has_hidden").await else {
         return;
     };
-    let _run = site.spawn("run");
+    let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.expect("switch", 0, "").await;
     change(&site, &["delete 3", "create --id 6"]).await;
@@ -68,6 +68,11 @@ async fn a_row_that_put_back_has_hidden_still_takes_changes() {
     change(&site, &["merge 1 2", "purge 1 --reason asked"]).await;
     site.until("SELECT count(*) = 0 FROM users WHERE id = 1").await;
     site.expect("verify", 7, "its row remains").await;
+
+    drop(run);
+    change(&site, &["create --id 7"]).await;
+    site.sql("CREATE ROLE blind; ALTER FUNCTION holdfast_move.with_rows OWNER TO blind");
+    site.expect("run", 4, "an owner that may read all rows").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
