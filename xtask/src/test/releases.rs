@@ -63,7 +63,7 @@ impl Release {
         println!("Building release {} once. This takes some minutes.", self.version);
         let source = releases.join(self.version);
         self.unpack(&source)?;
-        fs::rename(build(&source)?, &program)
+        fs::rename(build(&source, &releases.join("target"))?, &program)
             .map_err(|why| format!("cannot create {}: {why}", program.display()))?;
         let _ = fs::remove_dir_all(&source);
         Ok(Some(program))
@@ -80,17 +80,17 @@ impl Release {
             .arg(self.commit);
         workspace::run(&mut git)?;
         let mut tar = Command::new("tar");
-        tar.arg("--extract").arg("--file").arg(&archive);
+        // With the times of the commit, cargo would take the crates of a later release as current.
+        tar.args(["--extract", "--touch", "--file"]).arg(&archive);
         workspace::run(tar.arg("--directory").arg(source))
     }
 }
 
-/// Builds the program in `source`, and returns its path. The build has a target directory of its
-/// own, because it would overwrite the program of this workspace.
-fn build(source: &Path) -> Result<PathBuf, Failure> {
-    let target = source.join("target");
+/// Builds the program in `source`, and returns its path. The releases share `target`, because most
+/// of their dependencies are the same. In the workspace's own, they would overwrite its program.
+fn build(source: &Path, target: &Path) -> Result<PathBuf, Failure> {
     let mut cargo = workspace::cargo();
-    cargo.current_dir(source).env("CARGO_TARGET_DIR", &target);
+    cargo.current_dir(source).env("CARGO_TARGET_DIR", target);
     cargo.env("CARGO_INCREMENTAL", "0");
     // All releases have the same RocksDB.
     let rocksdb = workspace::root().join(".cargo/rocksdb.toml");
