@@ -5,7 +5,7 @@ mod bucket;
 mod clouds;
 mod continued;
 mod founding;
-mod generations;
+pub(crate) mod generations;
 mod keys;
 mod left_out;
 pub(crate) mod moments;

@@ -8,6 +8,7 @@
 mod answers;
 mod command_help;
 mod cursor;
+mod generations;
 mod moving;
 mod receipt;
 mod story;
@@ -309,6 +310,7 @@ fn configurations_of_a_release_are_valid() {
         let (cert, key) = authority.sign(vec!["127.0.0.1".to_owned(), "node.holdfast.internal".to_owned()]);
         for (name, pem) in [
             ("ca.pem", authority.ca_pem()),
+            ("clients.pem", Authority::new().ca_pem()),
             ("node.pem", cert),
             ("node.key", key),
         ] {

@@ -151,6 +151,12 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), S
     added.map(drop).map_err(|error| format!("{error:?}"))
 }
 
+/// The newest feature level that the leader's release supports.
+async fn supported_level(cluster: &Cluster) -> u32 {
+    let status = cluster.status(cluster.leader().await).await.unwrap();
+    status.node.unwrap().supported_feature_level
+}
+
 /// The feature levels that the nodes support, and that the cluster does not have yet.
 async fn missing_levels(cluster: &Cluster) -> Vec<u32> {
     let status = cluster.status(cluster.leader().await).await.unwrap();
@@ -208,8 +214,13 @@ async fn an_upgrade_can_be_undone_under_load() {
     let load = Load::start(&cluster, 8);
     load.progress(200).await;
 
+    let old_level = supported_level(&cluster).await;
     restart_all(&mut cluster, &load, &new, &[]).await;
-    assert_can_be_undone(&cluster, "ann").await;
+    // An upgrade to a release without a new level has nothing to make final.
+    let has_new_level = supported_level(&cluster).await > old_level;
+    if has_new_level {
+        assert_can_be_undone(&cluster, "ann").await;
+    }
 
     // The time below is in whole seconds. The pause makes it later than the starts of all nodes.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -218,7 +229,6 @@ async fn an_upgrade_can_be_undone_under_load() {
     restart_all(&mut cluster, &load, &old, &["--started-before", &now]).await;
 
     restart_all(&mut cluster, &load, &new, &[]).await;
-    let old_level = cluster.shard(cluster.leader().await).await.unwrap().feature_level;
     finalize(&cluster, "ann").await;
 
     let counters = load.stop().await;
@@ -229,7 +239,7 @@ async fn an_upgrade_can_be_undone_under_load() {
     assert_eq!(verified["proven"], true, "{verified}");
 
     // Release 0.1.0, which has level 1, does not check the level of its data.
-    if old_level > 1 {
+    if has_new_level && old_level > 1 {
         let node = cluster.follower().await;
         cluster.terminate(node, STOP);
         let logged = cluster.log(node).len();

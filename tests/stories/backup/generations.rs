@@ -15,21 +15,21 @@ use tempfile::TempDir;
 use super::moments::state;
 
 /// A directory with the key, and with folders for backups.
-pub(super) struct Site(TempDir);
+pub(crate) struct Site(TempDir);
 
 impl Site {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let site = Site(tempfile::tempdir().unwrap());
         fs::write(site.path().join("key"), "ab".repeat(32)).unwrap();
         site
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 
     /// A cluster that does not run yet, with its backups in this folder. Its file is `new.toml`.
-    pub(super) fn lay_out(&self, folder: &str) -> Cluster {
+    pub(crate) fn lay_out(&self, folder: &str) -> Cluster {
         let (place, key) = (self.path().join(folder), self.path().join("key"));
         fs::create_dir_all(&place).unwrap();
         let cluster = Cluster::lay_out(Options {
@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// Runs `holdfast` with each of these lines.
-    pub(super) async fn ok(&self, cluster: &Cluster, lines: &str) -> String {
+    pub(crate) async fn ok(&self, cluster: &Cluster, lines: &str) -> String {
         let script: String = lines.lines().map(|line| format!("holdfast {line}\n")).collect();
         let output = self.shell(cluster, &script).await;
         assert_eq!(output.code, Some(0), "{lines}: {}", output.stderr);
@@ -78,7 +78,7 @@ impl Site {
     }
 
     /// Waits until the folder has the cluster's present state, and all its erasures.
-    pub(super) async fn archived(&self, cluster: &Cluster, folder: &str) {
+    pub(crate) async fn archived(&self, cluster: &Cluster, folder: &str) {
         self.ok(cluster, "cluster forget").await;
         let (index, _) = state(cluster).await;
         eventually("the present is archived", async || {
@@ -93,7 +93,7 @@ impl Site {
     }
 
     /// A cluster with these accounts. Each has a password.
-    pub(super) async fn production(&self, folder: &str, accounts: &[&str]) -> Cluster {
+    pub(crate) async fn production(&self, folder: &str, accounts: &[&str]) -> Cluster {
         let mut cluster = self.lay_out(folder);
         start(&mut cluster).await;
         for hash in ["AAAA", "BBBB"] {
@@ -135,7 +135,7 @@ impl Site {
     }
 
     /// For each account: its state, its restrictions, and `-` if it has no credential.
-    pub(super) async fn fates(&self, cluster: &Cluster, accounts: &[&str]) -> Vec<String> {
+    pub(crate) async fn fates(&self, cluster: &Cluster, accounts: &[&str]) -> Vec<String> {
         let mut all = Vec::new();
         for id in accounts {
             let found = self
@@ -195,7 +195,7 @@ impl Site {
     }
 }
 
-pub(super) async fn start(cluster: &mut Cluster) {
+pub(crate) async fn start(cluster: &mut Cluster) {
     cluster.spawn(1);
     cluster.leader().await;
 }
@@ -207,7 +207,7 @@ async fn alarm(cluster: &Cluster, text: &str) {
     .await;
 }
 
-pub(super) async fn now() -> String {
+pub(crate) async fn now() -> String {
     tokio::time::sleep(Duration::from_millis(5)).await;
     let now = prost_types::Timestamp::from(SystemTime::now());
     tokio::time::sleep(Duration::from_millis(5)).await;
