@@ -5,7 +5,7 @@ use std::fs;
 use crate::{Failure, workspace};
 
 /// The crates that have metrics.
-const CRATES: [&str; 3] = ["node", "consensus", "storage-rocksdb"];
+const CRATES: [&str; 3] = ["node-base", "consensus", "storage-rocksdb"];
 
 const HEAD: &str = "\
 <!-- Made by `cargo xtask pages` from crates/*/src/metric_definitions.rs. -->

@@ -1,8 +1,8 @@
 //! Runs every script in `tests/scripts` and compares the outcomes with those in the script.
 //!
 //! A script contains comments (`#`), commands at the start of a line, and the outcome indented
-//! below each command. `UPDATE_SCRIPTS=1 cargo test -p holdfast-accounts stories::` writes the
-//! outcomes into the scripts. Review the difference before you keep it.
+//! below each command. `UPDATE_SCRIPTS=1 cargo test --workspace --test accounts stories::` writes
+//! the outcomes into the scripts. Review the difference before you keep it.
 
 use std::fs;
 use std::path::Path;

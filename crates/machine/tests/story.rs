@@ -3,7 +3,7 @@
 //! `story.txt` has a line for each command, followed by the reply and the rows that changed. The
 //! tables are a map in memory. If this test fails, this build would apply an existing log
 //! differently from older builds, and replicas would diverge.
-//! `UPDATE_SCRIPTS=1 cargo test -p holdfast-machine` rewrites the file.
+//! `UPDATE_SCRIPTS=1 cargo test --workspace --test story` rewrites the file.
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use std::collections::BTreeMap;

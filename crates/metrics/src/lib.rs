@@ -73,7 +73,7 @@ macro_rules! table {
     ) => {
         $(
             $(#[doc = $help])+
-            pub(crate) const $constant: &str = $name;
+            $visibility const $constant: &str = $name;
         )+
 
         /// Describes the metrics of this crate to the installed recorder, and sets counters to 0.

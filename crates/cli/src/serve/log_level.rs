@@ -18,6 +18,12 @@ const QUIET: &str = "openraft=error";
 /// The target of the audit log's lines.
 const AUDIT: &str = "audit";
 
+/// The layers of a node were modules until release 0.5.0, and are crates now. So a directive for
+/// `holdfast_node::write` also applies to `holdfast_node_write`. One for `holdfast_node` matches
+/// both, because targets are compared by their beginning.
+const NODE_MODULE: &str = "holdfast_node::";
+const NODE_LAYER: &str = "holdfast_node_";
+
 /// The filter for log lines.
 pub(super) fn filter(setting: &str) -> Result<EnvFilter, String> {
     with_audit(setting, LevelFilter::INFO)
@@ -71,6 +77,9 @@ impl Parts {
             } else {
                 parts.general = part.parse().ok().or(parts.general);
                 parts.others.push(part.to_owned());
+                if let Some(layer) = part.strip_prefix(NODE_MODULE) {
+                    parts.others.push(format!("{NODE_LAYER}{layer}"));
+                }
             }
         }
         Ok(parts)
@@ -164,6 +173,33 @@ mod tests {
                 tracing::event_enabled!(target: "audit", tracing::Level::DEBUG, kind),
             )
         })
+    }
+
+    #[test]
+    fn the_targets_of_release_0_5_0_still_choose_the_layers_of_a_node() {
+        for (setting, expected) in [
+            ("info", [false, false, false]),
+            ("info,holdfast_node=debug", [true, true, true]),
+            ("info,holdfast_node::=debug", [true, true, true]),
+            ("info,holdfast_node::write", [true, false, false]),
+            ("info,holdfast_node::write::sequencer=debug", [true, false, false]),
+            ("info,holdfast_node::start=debug", [false, false, true]),
+            (
+                "holdfast_node=debug,holdfast_node::write=off",
+                [false, true, true],
+            ),
+            ("info,holdfast_node_duties=debug", [false, true, false]),
+        ] {
+            let subscriber = tracing_subscriber::fmt().with_env_filter(filter(setting).unwrap());
+            let shown = tracing::subscriber::with_default(subscriber.finish(), || {
+                [
+                    tracing::event_enabled!(target: "holdfast_node_write::sequencer", tracing::Level::DEBUG),
+                    tracing::event_enabled!(target: "holdfast_node_duties", tracing::Level::DEBUG),
+                    tracing::event_enabled!(target: "holdfast_node::start", tracing::Level::DEBUG),
+                ]
+            });
+            assert_eq!(shown, expected, "{setting}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! The node may have lost votes and log entries that it acknowledged, so it must not take part
 //! under its old id. It sets its data aside, and begins again without data under an id that no node
 //! has had. The leader then gives it the vote of the node that it was (`rebuilding` in the crate
-//! `holdfast-node`). Its configuration keeps the first id.
+//! `holdfast-node-members`). Its configuration keeps the first id.
 //!
 //! A node that finds damage while it runs stops, and its next process does this. If the data is
 //! damaged again before an operator has deleted the first damaged data, the disk or the memory is

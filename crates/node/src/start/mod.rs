@@ -19,7 +19,6 @@
 //! A node that has failed stops immediately instead, because nothing may be acknowledged after a
 //! failed sync.
 
-mod background;
 mod ports;
 
 use std::sync::Arc;
@@ -27,6 +26,28 @@ use std::time::Duration;
 
 use holdfast_consensus::{ConsensusConfig, FailStop, FatalSink, Group, LogWriter};
 use holdfast_markers::{crash_point, planted, reached};
+use holdfast_node_base::alarms::Alarms;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_node_base::metric_definitions::UP_INFO;
+use holdfast_node_calls::{Calls, audit};
+use holdfast_node_config::Config;
+use holdfast_node_duties::backups::Backups;
+use holdfast_node_duties::certificates;
+use holdfast_node_duties::privacy::Privacy;
+use holdfast_node_duties::runner::Duties;
+use holdfast_node_members::leadership::hand_over;
+use holdfast_node_members::rebuilding::DamagedData;
+use holdfast_node_members::{Members, founding, joining, numbering};
+use holdfast_node_observe::Observer;
+use holdfast_node_observe::health::NodeProbe;
+use holdfast_node_observe::log_level::LogLevel;
+use holdfast_node_shard::Shard;
+use holdfast_node_shard::node::Node;
+use holdfast_node_streams::Streams;
+use holdfast_node_transport::start_error::StartError;
+use holdfast_node_transport::{self as transport, Health, Probe, Readiness, SpanExporter, Tls};
+use holdfast_node_write::Writer;
 use holdfast_storage::engine::Engine;
 use holdfast_types::{Clock, NodeId, former_ids};
 use parking_lot::Mutex;
@@ -34,28 +55,6 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use self::ports::{Listeners, Servers, serve};
-use crate::base::alarms::Alarms;
-use crate::base::deadline::Deadline;
-use crate::base::lifecycle::Phase;
-use crate::calls::{Calls, audit};
-use crate::config::Config;
-use crate::duties::backups::Backups;
-use crate::duties::certificates;
-use crate::duties::privacy::Privacy;
-use crate::duties::runner::Duties;
-use crate::members::leadership::hand_over;
-use crate::members::rebuilding::DamagedData;
-use crate::members::{Members, founding, joining, numbering};
-use crate::metric_definitions::UP_INFO;
-use crate::node::Node;
-use crate::observe::Observer;
-use crate::observe::health::NodeProbe;
-use crate::observe::log_level::LogLevel;
-use crate::shard::Shard;
-use crate::start_error::StartError;
-use crate::streams::Streams;
-use crate::transport::{self, Health, Probe, Readiness, SpanExporter, Tls};
-use crate::write::Writer;
 
 /// How long a stop waits for another node to take over leadership.
 const HAND_OVER: Duration = Duration::from_secs(5);
@@ -116,11 +115,11 @@ pub async fn start(
         observer.members.rebuilding.was(former_ids(observer.node.id()));
     }
 
-    let health = Health::new();
+    let health = Health::default();
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
     internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
-    Box::pin(crate::duties::fence::look_first(&observer.shard)).await;
-    let mut background = background::start(&observer, &health);
+    Box::pin(holdfast_node_duties::fence::look_first(&observer.shard)).await;
+    let mut background = holdfast_node_background::start(&observer, &health);
     if let Err(error) = Box::pin(founding::at_start(&observer.shard)).await {
         observer.node.lifecycle.advance(Phase::Stopped);
         observer.shard.group.shutdown().await;

@@ -4,6 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use holdfast_api::encoded::account_service_server::AccountServiceServer;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_node_config::Config;
+use holdfast_node_observe::Observer;
+use holdfast_node_observe::health::NodeProbe;
+use holdfast_node_services::Service;
+use holdfast_node_transport::{self as transport, Health, Listener, Tls, TransportError};
 use holdfast_wire::internal::forward_service_server::ForwardServiceServer;
 use holdfast_wire::v1::access_service_server::AccessServiceServer;
 use holdfast_wire::v1::batch_service_server::BatchServiceServer;
@@ -18,13 +24,6 @@ use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminServiceServer;
 use holdfast_wire::v1::privacy_service_server::PrivacyServiceServer;
 use holdfast_wire::v1::realm_service_server::RealmServiceServer;
 use tokio::task::JoinHandle;
-
-use crate::base::lifecycle::Phase;
-use crate::config::Config;
-use crate::observe::Observer;
-use crate::observe::health::NodeProbe;
-use crate::services::Service;
-use crate::transport::{self, Health, Listener, Tls, TransportError};
 
 /// The addresses that a node listens on.
 #[derive(Debug, Clone, Copy)]

@@ -1,0 +1,354 @@
+//! Admission: the limits of the work that a node does at once.
+//!
+//! Under overload, an unbounded queue first makes a node slow and then gets it killed for lack of
+//! memory. So work needs a permit. The number of permits is limited, and so is the memory for all
+//! admitted work. If no permit is free, the work is refused immediately, with RESOURCE_EXHAUSTED
+//! and a hint when to retry. Reads, mutations and streams are counted separately, so that a flood
+//! of one kind does not take the places of the others. Raft's traffic needs no permit.
+//!
+//! An import fills any memory that it is offered, and holds it while it gives way to requests. So
+//! all imports together get only a part.
+//!
+//! A small request can have a large answer. A read that never waits has only a thread's worth of
+//! memory, and the transport counts its answer next. A read that waits must first count what it has
+//! so far, as a [`Draft`]. The size of rows in files is unknown, so their number is limited.
+
+use std::sync::Arc;
+
+use holdfast_api::methods::{self, Method};
+use holdfast_markers::reached;
+use holdfast_node_config::LimitsSection;
+use holdfast_wire::status::Reason;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError};
+
+use crate::failure::Failure;
+use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
+
+/// The items of imports may take one part in this many of the memory.
+const IMPORT_PARTS: u32 = 4;
+/// Drafts get one part in this many of the same amount, because encoding one makes a second copy.
+const DRAFT_PARTS: u32 = 2;
+/// A draft of up to this size is not counted, so that large ones cannot harm ordinary reads.
+const SMALL_DRAFT_BYTES: usize = 16 << 10;
+/// This many rows may be fetched at once even with a small budget, to keep a disk busy.
+const FETCHED_ROWS_MIN: usize = 256;
+
+/// A kind of work that needs a permit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    /// A unary call that changes nothing.
+    Read,
+    /// A unary call that changes something.
+    Write,
+    /// An import or an export, for as long as it runs.
+    Stream,
+    /// A stream of changes, for as long as it runs. There may be more of them than of other
+    /// streams, because each uses little.
+    Watch,
+    /// Work that needs only memory: a batch, whose calls have their own permits, or an item of an
+    /// import that another node has admitted. If items counted as mutations, the imports of other
+    /// nodes would take the permits of all mutations.
+    Item,
+}
+
+impl Work {
+    /// The permit that a method needs. `None`: no permit, so that operators can always act.
+    pub const fn of(method: &Method) -> Option<Work> {
+        match method.permit {
+            methods::Permit::Read => Some(Work::Read),
+            methods::Permit::Write => Some(Work::Write),
+            methods::Permit::Stream => Some(Work::Stream),
+            methods::Permit::Watch => Some(Work::Watch),
+            methods::Permit::Memory => Some(Work::Item),
+            methods::Permit::None | methods::Permit::Unspecified => None,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Work::Read => "read",
+            Work::Write => "write",
+            Work::Stream => "stream",
+            Work::Watch => "watch",
+            Work::Item => "item",
+        }
+    }
+}
+
+/// No permit is free. Nothing was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Overloaded;
+
+/// The node's permits.
+#[derive(Debug)]
+pub struct Admission {
+    reads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    /// In KiB, because a semaphore counts to 2^29 only.
+    kibibytes: Arc<Semaphore>,
+    kibibytes_max: u32,
+    /// Those of `kibibytes` that imports may still take.
+    imports: Arc<Semaphore>,
+    /// KiB for drafts. They are counted apart, so that large answers take no memory from requests.
+    drafts: Arc<Semaphore>,
+    /// The rows that reads may fetch from files at once: one for each MiB of the budget, because a
+    /// row may be that large.
+    fetched_rows: Semaphore,
+}
+
+/// The memory of an answer that is not complete. Dropping it releases it.
+#[derive(Debug, Default)]
+pub struct Draft(Option<OwnedSemaphorePermit>);
+
+/// The permit for one piece of work. Dropping it releases it.
+#[derive(Debug)]
+pub struct Permit {
+    _count: Option<OwnedSemaphorePermit>,
+    _bytes: OwnedSemaphorePermit,
+}
+
+impl Admission {
+    pub fn new(limits: &LimitsSection) -> Self {
+        let kibibytes_max = u32::try_from(limits.in_flight_bytes_max() / 1024)
+            .unwrap_or(u32::MAX)
+            .min(u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX));
+        Admission {
+            reads: Arc::new(Semaphore::new(limits.max_in_flight_reads)),
+            writes: Arc::new(Semaphore::new(limits.max_in_flight_writes)),
+            streams: Arc::new(Semaphore::new(limits.max_streams)),
+            watches: Arc::new(Semaphore::new(limits.max_watches)),
+            kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
+            kibibytes_max,
+            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_PARTS) as usize)),
+            drafts: Arc::new(Semaphore::new((kibibytes_max / DRAFT_PARTS) as usize)),
+            fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
+        }
+    }
+
+    /// Admits work of `bytes`, or fails immediately if no permit is free.
+    pub fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Overloaded> {
+        let counted = match work {
+            Work::Read => Some(&self.reads),
+            Work::Write => Some(&self.writes),
+            Work::Stream => Some(&self.streams),
+            Work::Watch => Some(&self.watches),
+            Work::Item => None,
+        };
+        let kibibytes = self.kibibytes_of(bytes);
+        let count = counted.map(|counted| counted.clone().try_acquire_owned());
+        let permits = count.transpose().and_then(|count| {
+            Ok(Permit {
+                _count: count,
+                _bytes: self.kibibytes.clone().try_acquire_many_owned(kibibytes)?,
+            })
+        });
+        permits.map_err(|error| {
+            debug_assert_eq!(
+                error,
+                TryAcquireError::NoPermits,
+                "the semaphores are never closed"
+            );
+            reached!("admission.overloaded");
+            metrics::counter!(ADMISSION_REFUSED_TOTAL, "work" => work.name()).increment(1);
+            Overloaded
+        })
+    }
+
+    /// Memory for more items of an admitted import, if it is free now.
+    pub fn room_now(&self, bytes: usize) -> Option<Permit> {
+        let kibibytes = self.kibibytes_of(bytes);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
+        let part = self.imports.clone().try_acquire_many_owned(part).ok()?;
+        let bytes = self.kibibytes.clone().try_acquire_many_owned(kibibytes).ok()?;
+        Some(Permit {
+            _count: Some(part),
+            _bytes: bytes,
+        })
+    }
+
+    /// Like [`Self::room_now`], but waits until the memory is free. The wait slows down only the
+    /// caller of the stream. If the stream already holds memory, it must continue the work that
+    /// holds it during the wait. Otherwise several streams could wait for each other's memory
+    /// indefinitely.
+    pub async fn wait_for_room(&self, bytes: usize) -> Permit {
+        let kibibytes = self.kibibytes_of(bytes);
+        let unclosed = "the semaphores are never closed";
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
+        let part = self
+            .imports
+            .clone()
+            .acquire_many_owned(part)
+            .await
+            .expect(unclosed);
+        let bytes = self
+            .kibibytes
+            .clone()
+            .acquire_many_owned(kibibytes)
+            .await
+            .expect(unclosed);
+        Permit {
+            _count: Some(part),
+            _bytes: bytes,
+        }
+    }
+
+    /// Lets a draft grow to `bytes`.
+    ///
+    /// # Errors
+    /// If the memory is not free now. Drafts that waited for each other would never end.
+    pub fn grow(&self, draft: &mut Draft, bytes: usize) -> Result<(), Failure> {
+        let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let wanted = bytes
+            .div_ceil(1024)
+            .min((self.kibibytes_max / DRAFT_PARTS) as usize);
+        if bytes <= SMALL_DRAFT_BYTES || wanted <= held {
+            return Ok(());
+        }
+        let more = u32::try_from(wanted - held).unwrap_or(u32::MAX);
+        let Ok(more) = self.drafts.clone().try_acquire_many_owned(more) else {
+            metrics::counter!(ADMISSION_REFUSED_TOTAL, "work" => Work::Read.name()).increment(1);
+            let why = "this node is already building as many large answers as its memory allows; back off and \
+                       retry, or ask for less at once";
+            return Err(Failure::new(Reason::Overloaded, why));
+        };
+        match &mut draft.0 {
+            Some(held) => held.merge(more),
+            None => draft.0 = Some(more),
+        }
+        Ok(())
+    }
+
+    /// Waits until a read may fetch this many rows from files. It must hold no other such permit.
+    pub async fn wait_to_fetch(&self, rows: usize) -> SemaphorePermit<'_> {
+        let rows = u32::try_from(rows.min(FETCHED_ROWS_MIN)).unwrap_or(u32::MAX);
+        let permit = self.fetched_rows.acquire_many(rows).await;
+        permit.expect("the semaphores are never closed")
+    }
+
+    /// The memory that a request costs: its message, and about as much again for what is made from
+    /// it. A request that costs more than the whole budget takes all of it. Otherwise it would wait
+    /// indefinitely, and block all requests behind it.
+    fn kibibytes_of(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes / 512 + 1)
+            .unwrap_or(u32::MAX)
+            .min(self.kibibytes_max)
+    }
+
+    /// The permits in use and their limit, for each kind of work that is counted.
+    pub fn in_flight(&self, limits: &LimitsSection) -> [(&'static str, usize, usize); 4] {
+        [
+            (Work::Read, limits.max_in_flight_reads, &self.reads),
+            (Work::Write, limits.max_in_flight_writes, &self.writes),
+            (Work::Stream, limits.max_streams, &self.streams),
+            (Work::Watch, limits.max_watches, &self.watches),
+        ]
+        .map(|(work, limit, permits)| (work.name(), limit - permits.available_permits(), limit))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_is_refused_until_a_permit_is_free() {
+        let limits = LimitsSection {
+            max_in_flight_writes: 2,
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let first = admission.admit(Work::Write, 100).unwrap();
+        let _second = admission.admit(Work::Write, 100).unwrap();
+        assert_eq!(admission.admit(Work::Write, 100).unwrap_err(), Overloaded);
+        // Reads have their own count.
+        assert!(admission.admit(Work::Read, 100).is_ok());
+        assert_eq!(admission.in_flight(&limits)[1], ("write", 2, 2));
+        drop(first);
+        assert!(admission.admit(Work::Write, 100).is_ok());
+    }
+
+    #[test]
+    fn bytes_are_limited_too() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let held: Vec<_> = (0..100)
+            .map_while(|_| admission.admit(Work::Read, 1024 * 1024).ok())
+            .collect();
+        // Of the 16 MiB in total, each message of 1 MiB takes 2 MiB and 1 KiB. So the eighth does
+        // not fit.
+        assert_eq!(held.len(), 7);
+        assert!(admission.admit(Work::Write, 4 * 1024 * 1024).is_err());
+        drop(held);
+        assert!(admission.admit(Work::Write, 4 * 1024 * 1024).is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_request_above_the_budget_is_admitted_alone() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            max_message_bytes: 16 * 1024 * 1024,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let large = admission.wait_for_room(limits.max_message_bytes).await;
+        assert!(admission.room_now(1).is_none());
+        drop(large);
+        assert!(admission.admit(Work::Write, limits.max_message_bytes).is_ok());
+    }
+
+    #[tokio::test]
+    async fn imports_leave_most_of_the_memory_to_requests() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let jobs: Vec<_> = std::iter::from_fn(|| admission.room_now(512 << 10)).collect();
+        let mut next = std::pin::pin!(admission.wait_for_room(512 << 10));
+        assert!(futures::poll!(&mut next).is_pending());
+        assert!(admission.admit(Work::Write, 4 << 20).is_ok());
+        drop(jobs);
+        assert!(futures::poll!(&mut next).is_ready());
+    }
+
+    #[test]
+    fn large_drafts_are_limited_and_harm_no_other_work() {
+        let limits = LimitsSection {
+            memory_budget_mib: 64,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let mut drafts: Vec<_> = (0..2).map(|_| Draft::default()).collect();
+        for bytes in [1 << 20, 4 << 20, 2 << 20] {
+            for draft in &mut drafts {
+                admission.grow(draft, bytes).unwrap();
+            }
+        }
+        let mut next = Draft::default();
+        admission.grow(&mut next, SMALL_DRAFT_BYTES).unwrap();
+        let refusal = admission.grow(&mut next, SMALL_DRAFT_BYTES + 1).unwrap_err();
+        assert_eq!(refusal.reason(), Reason::Overloaded);
+        assert!(admission.admit(Work::Write, 4 << 20).is_ok());
+        drop(drafts);
+        // Alone, a draft may be larger than the memory for all.
+        admission.grow(&mut next, 100 << 20).unwrap();
+    }
+
+    #[test]
+    fn items_from_other_nodes_do_not_use_permits_of_mutations() {
+        let limits = LimitsSection {
+            max_in_flight_writes: 1,
+            ..LimitsSection::default()
+        };
+        let admission = Admission::new(&limits);
+        let items: Vec<_> = (0..100).map(|_| admission.admit(Work::Item, 100)).collect();
+        assert!(items.iter().all(Result::is_ok));
+        assert!(admission.admit(Work::Write, 100).is_ok());
+    }
+}

@@ -1,0 +1,276 @@
+//! The production clock, and the guard that keeps a node with a wrong clock from stamping log
+//! entries.
+//!
+//! Each change gets a *stamp* from the leader's clock, and the time in the newest stamp is the *log
+//! clock*. A leader whose clock is ahead would move the log clock ahead, too. So a node compares
+//! its clock with its peers' clocks, and does not lead while it is far from their median.
+//!
+//! Between two comparisons, the node checks its wall clock against its monotonic clock. If the wall
+//! clock has jumped since a quorum agreed with it, the node stamps nothing until a quorum agrees
+//! again.
+//!
+//! Until a quorum has agreed once since the start, the node moves the log clock by at most
+//! [`STEP_MS_MAX`]: after a power cut, a machine's clock may be years ahead. Clocks that are wrong
+//! together are the subject of [`steady_time`](super::steady_time).
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::{Clock, Millis, span_text};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::steady_time::STEP_MS_MAX;
+use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
+
+/// For how long after its time something may still be served or used, milliseconds. It covers the
+/// pause between two ticks of the log clock, and the usual difference between two nodes' clocks.
+pub const EXPIRY_LATE_MS_MAX: u64 = 1_000;
+
+/// The operating system's clock.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SystemClock;
+
+impl Clock for SystemClock {
+    fn now(&self) -> Millis {
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Millis(since_epoch.as_millis() as u64)
+    }
+}
+
+/// Whether this node's clock can be trusted, as last measured.
+#[derive(Debug)]
+pub struct ClockGuard {
+    offset_ms: AtomicI64,
+    offset_ms_max: i64,
+    /// The last time at which a quorum's clocks agreed with this one, on this node's wall clock and
+    /// monotonic clock.
+    confirmed: Mutex<Option<(Millis, Instant)>>,
+}
+
+impl ClockGuard {
+    pub fn new(offset_ms_max: u64) -> Self {
+        ClockGuard {
+            offset_ms: AtomicI64::new(0),
+            offset_ms_max: i64::try_from(offset_ms_max).unwrap_or(i64::MAX),
+            confirmed: Mutex::new(None),
+        }
+    }
+
+    /// Takes a round of measurements in a cluster of `voters`: how far the clock of each other
+    /// voter that answered is ahead of this one. `began` has this node's wall clock and monotonic
+    /// clock at the beginning of the round.
+    ///
+    /// If as many clocks agree with this one as disagree, it is unclear which are wrong. Then the
+    /// last result stays.
+    ///
+    /// A quorum confirms the clock as it was at the beginning of the round. If the clock jumps
+    /// during the round, the peers that answered before the jump have not agreed with its new time.
+    pub fn measured(&self, began: (Millis, Instant), mut ahead_ms: Vec<i64>, voters: usize) {
+        let near = |ahead: &&i64| ahead.abs() <= self.offset_ms_max;
+        let agreeing = 1 + ahead_ms.iter().filter(near).count();
+        if agreeing > voters / 2 {
+            *self.confirmed.lock() = Some(began);
+        }
+        let offset = match ahead_ms[..] {
+            [] => return,
+            _ if 2 * agreeing == 1 + ahead_ms.len() => return,
+            _ => {
+                ahead_ms.sort_unstable();
+                // With an even number of peers, take the middle value that is nearer to this clock:
+                // a single wrong peer must not unseat a good node.
+                let upper = ahead_ms[ahead_ms.len() / 2];
+                let lower = ahead_ms[(ahead_ms.len() - 1) / 2];
+                -(if upper.abs() < lower.abs() { upper } else { lower })
+            }
+        };
+        self.offset_ms.store(offset, Ordering::Relaxed);
+        metrics::gauge!(CLOCK_OFFSET_MILLISECONDS).set(offset as f64);
+        metrics::gauge!(CLOCK_OFFSET_SECONDS).set(offset as f64 / 1_000.0);
+    }
+
+    /// Whether this node may stamp an entry at `now` when the log clock shows `log_clock`.
+    pub fn may_stamp(&self, now: Millis, log_clock: Millis) -> bool {
+        let believed = match self.confirmation() {
+            None => now <= log_clock.plus(STEP_MS_MAX),
+            Some((then, at)) => {
+                let elapsed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let jumped = now.0.abs_diff(then.plus(elapsed).0);
+                planted!("jumped-clock-believed")
+                    || i64::try_from(jumped).is_ok_and(|jumped| jumped <= self.offset_ms_max)
+            }
+        };
+        if !believed {
+            reached!("clock.jumped");
+        }
+        believed && self.trusted()
+    }
+
+    /// The cluster's time when this clock shows `now`, as well as this node can tell without the
+    /// log. A clock that was set back since a quorum agreed with it does not delay this time.
+    pub fn estimate(&self, now: Millis) -> Millis {
+        if !self.trusted() {
+            return Millis(now.0.saturating_add_signed(-self.offset_ms()));
+        }
+        let steady = self
+            .confirmation()
+            .map(|(then, at)| then.plus(at.elapsed().as_millis() as u64));
+        now.max(steady.unwrap_or(now))
+    }
+
+    /// Why this node may not stamp. `None`: it may.
+    pub fn fault(&self, now: Millis, log_clock: Millis) -> Option<String> {
+        let offset_ms = self.offset_ms();
+        if self.may_stamp(now, log_clock) {
+            None
+        } else if !self.trusted() {
+            let side = if offset_ms > 0 { "ahead of" } else { "behind" };
+            Some(format!(
+                "its clock is {} {side} its peers' clocks",
+                span_text(offset_ms.unsigned_abs())
+            ))
+        } else if self.confirmed() {
+            Some("its clock has jumped, and no majority agrees with the new time".to_owned())
+        } else {
+            Some("no majority has agreed with its clock yet".to_owned())
+        }
+    }
+
+    /// Whether a quorum has agreed with this clock since the start.
+    pub fn confirmed(&self) -> bool {
+        self.confirmation().is_some()
+    }
+
+    fn confirmation(&self) -> Option<(Millis, Instant)> {
+        *self.confirmed.lock()
+    }
+
+    /// How far this clock is ahead of the median of its peers' clocks, milliseconds. Negative: it
+    /// is behind.
+    pub(crate) fn offset_ms(&self) -> i64 {
+        self.offset_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node may stamp and lead.
+    pub fn trusted(&self) -> bool {
+        self.offset_ms().abs() <= self.offset_ms_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The current moment, with a wall clock that shows `wall`.
+    fn at(wall: Millis) -> (Millis, Instant) {
+        (wall, Instant::now())
+    }
+
+    #[test]
+    fn a_clock_is_trusted_unless_most_peers_disagree() {
+        let guard = ClockGuard::new(500);
+        let table: [(&[i64], i64, bool); 11] = [
+            (&[], 0, true),
+            (&[9_000], 0, true),
+            (&[10, -20], -10, true),
+            // One peer is wrong, but the other agrees with this node.
+            (&[9_000, 5], -5, true),
+            // Both agree that this clock is behind.
+            (&[9_000, 8_000], -8_000, false),
+            // That result stays until a peer agrees with this clock.
+            (&[], -8_000, false),
+            (&[7_000], -8_000, false),
+            (&[9_000, 9_000, 2], -8_000, false),
+            (&[40], -40, true),
+            // Two against two.
+            (&[9_000, 9_000, 2], -40, true),
+            (&[-700, -900, -600, 4], 600, false),
+        ];
+        for (ahead, offset, trusted) in table {
+            guard.measured(at(Millis(0)), ahead.to_vec(), 3);
+            assert_eq!(
+                (guard.offset_ms(), guard.trusted()),
+                (offset, trusted),
+                "{ahead:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_estimate_corrects_a_wrong_clock() {
+        let (guard, now) = (ClockGuard::new(500), Millis(1_000_000));
+        assert_eq!(guard.estimate(now), now);
+        guard.measured(at(now), vec![20, -3], 3);
+        assert!(guard.estimate(now.minus(60_000)) >= now, "it was set back");
+        guard.measured(at(now), vec![9_000, 9_000], 3);
+        assert_eq!(guard.estimate(now), now.plus(9_000));
+        guard.measured(at(now), vec![-9_000, -9_000], 3);
+        assert_eq!(guard.estimate(now), now.minus(9_000));
+    }
+
+    /// Prometheus expects seconds. The gauge in milliseconds remains for existing dashboards.
+    #[cfg(not(madsim))]
+    #[test]
+    fn the_offset_is_measured_in_seconds() {
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, || {
+            // This clock is a quarter of a second ahead of the others.
+            ClockGuard::new(500).measured(at(Millis(0)), vec![-250, -250], 3);
+        });
+        let metrics = recorder.handle().render();
+        for line in [
+            "\nholdfast_clock_offset_seconds 0.25\n",
+            "\nholdfast_clock_offset_milliseconds 250\n",
+        ] {
+            assert!(metrics.contains(line), "{metrics}");
+        }
+    }
+
+    #[test]
+    fn the_log_clock_does_not_leap_before_a_quorum_agrees() {
+        let guard = ClockGuard::new(500);
+        let (log_clock, years_later) = (Millis(1_000_000), Millis(100_000_000_000));
+        assert!(guard.may_stamp(log_clock.plus(1_000), log_clock));
+        assert!(!guard.may_stamp(years_later, log_clock));
+        guard.measured(at(years_later), vec![9_000], 3);
+        assert!(
+            !guard.may_stamp(years_later, log_clock),
+            "the one peer that answered does not agree"
+        );
+        guard.measured(at(years_later), vec![20], 3);
+        assert!(guard.may_stamp(years_later, log_clock));
+        let alone = ClockGuard::new(500);
+        alone.measured(at(years_later), vec![], 1);
+        assert!(
+            alone.may_stamp(years_later, log_clock),
+            "a cluster of one has no peers to ask"
+        );
+    }
+
+    #[test]
+    fn a_clock_that_jumped_is_not_trusted_until_a_quorum_agrees_again() {
+        let guard = ClockGuard::new(500);
+        let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
+        guard.measured(at(now), vec![20, -3], 3);
+        assert!(guard.may_stamp(now.plus(200), log_clock));
+        assert!(!guard.may_stamp(now.plus(15 * 60_000), log_clock));
+        assert!(!guard.may_stamp(now.plus(2_000), log_clock));
+        assert!(!guard.may_stamp(now.minus(2_000), log_clock));
+        // The clock was corrected, and the peers agree with it.
+        guard.measured(at(now.plus(2_000)), vec![20, -3], 3);
+        assert!(guard.may_stamp(now.plus(2_100), log_clock));
+    }
+
+    #[test]
+    fn a_clock_that_jumps_during_a_comparison_is_not_trusted() {
+        let guard = ClockGuard::new(500);
+        let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
+        let began = at(now);
+        // All peers were asked before the jump, but the round ends after it.
+        let jumped = now.plus(18 * 60_000);
+        guard.measured(began, vec![20, -3, 5, 1], 5);
+        assert!(!guard.may_stamp(jumped, log_clock));
+        assert!(guard.may_stamp(now.plus(100), log_clock));
+    }
+}

@@ -1,0 +1,15 @@
+//! The cores, the threads and the process of a node, and what replaces them in a simulation.
+
+#[cfg(not(madsim))]
+mod real;
+#[cfg(madsim)]
+mod simulated;
+#[cfg(not(madsim))]
+mod threads;
+
+#[cfg(not(madsim))]
+pub use self::real::{cores, process_file};
+#[cfg(madsim)]
+pub use self::simulated::{Threads, cores, give_way, process_file};
+#[cfg(not(madsim))]
+pub use self::threads::{Threads, give_way};

@@ -1,0 +1,14 @@
+//! What the operating system tells about the machine and this process.
+
+/// The number of cores to use. `worker_threads` is the setting with this name.
+pub fn cores(worker_threads: usize) -> usize {
+    match worker_threads {
+        0 => std::thread::available_parallelism().map_or(1, usize::from),
+        threads => threads,
+    }
+}
+
+/// The text of a file in `/proc/self`.
+pub fn process_file(name: &str) -> Option<String> {
+    std::fs::read_to_string(format!("/proc/self/{name}")).ok()
+}

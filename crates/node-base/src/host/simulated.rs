@@ -1,0 +1,34 @@
+//! The host of a simulated node. A run must be the same on each machine.
+
+use crate::budget::Priority;
+use crate::lifecycle::Tasks;
+
+pub fn cores(_worker_threads: usize) -> usize {
+    4
+}
+
+/// Simulated nodes share a process, and must not depend on it.
+pub fn process_file(_name: &str) -> Option<String> {
+    None
+}
+
+pub fn give_way() {}
+
+/// A simulation has only one thread, so callers compute in place.
+pub struct Threads;
+
+impl Threads {
+    pub(crate) fn start(_cores: usize, _tasks: Tasks) -> Self {
+        Threads
+    }
+
+    pub(crate) async fn run<S, T>(
+        &self,
+        _: Priority,
+        mut state: S,
+        compute: impl FnOnce(&mut S) -> T,
+    ) -> (S, T) {
+        let result = compute(&mut state);
+        (state, result)
+    }
+}

@@ -1,0 +1,204 @@
+//! The phase of a node, and its work in progress.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_markers::reached;
+use tokio::sync::watch;
+
+use crate::deadline::Deadline;
+
+/// A node's phases, in order. Only a drain can be undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// The node is applying again what was acknowledged before it started.
+    Starting,
+    /// Serving.
+    Serving,
+    /// An operator drained the node. It does not lead, and it tells clients to leave, but it
+    /// answers them until they do.
+    Draining,
+    /// The node is about to stop. It behaves as in a drain, and also ends streams.
+    Stopping,
+    /// The node serves nothing.
+    Stopped,
+}
+
+/// The current phase, which any task can watch.
+#[derive(Debug, Clone)]
+pub struct Lifecycle {
+    phase: Arc<watch::Sender<Phase>>,
+}
+
+impl Default for Lifecycle {
+    fn default() -> Self {
+        Lifecycle {
+            phase: Arc::new(watch::channel(Phase::Starting).0),
+        }
+    }
+}
+
+impl Lifecycle {
+    /// The phase now.
+    pub fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    /// Moves on to `phase`, unless the node is past it already.
+    pub fn advance(&self, phase: Phase) {
+        let moved = self.phase.send_if_modified(|current| {
+            let moves = *current < phase;
+            *current = (*current).max(phase);
+            moves
+        });
+        if moved {
+            tracing::info!(?phase, "the node's phase changed");
+        }
+    }
+
+    /// Undoes a drain.
+    pub fn resume(&self) {
+        self.phase.send_if_modified(|current| {
+            let drained = *current == Phase::Draining;
+            if drained {
+                reached!("lifecycle.drain-undone");
+                *current = Phase::Serving;
+            }
+            drained
+        });
+    }
+
+    /// The phase, for a task that waits for changes.
+    pub fn phases(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
+    }
+
+    /// Waits until the node should tell its connected clients to leave: when a drain begins, or
+    /// when the node stops. During a drain it returns after `again` at the latest, so that clients
+    /// that have connected since are told, too.
+    pub async fn clients_should_leave(&self, again: Duration) {
+        if self.phase() == Phase::Draining {
+            // Clients should leave in both cases: after the pause, and when the node stops.
+            drop(tokio::time::timeout(again, self.reached(Phase::Stopping)).await);
+        } else {
+            self.reached(Phase::Draining).await;
+        }
+    }
+
+    /// Waits until the node is in `phase` or past it.
+    pub async fn reached(&self, phase: Phase) {
+        // The sender is in `self`, so waiting cannot fail.
+        let _ = self.phase.subscribe().wait_for(|current| *current >= phase).await;
+    }
+}
+
+/// Counts tasks, so that a stop can wait for them.
+#[derive(Debug, Clone)]
+pub struct Tasks {
+    running: Arc<watch::Sender<usize>>,
+}
+
+/// A running task.
+#[derive(Debug)]
+pub struct TaskGuard {
+    running: Arc<watch::Sender<usize>>,
+}
+
+impl Default for Tasks {
+    fn default() -> Self {
+        Tasks {
+            running: Arc::new(watch::channel(0).0),
+        }
+    }
+}
+
+impl Tasks {
+    /// Counts a task until the guard is dropped.
+    pub fn enter(&self) -> TaskGuard {
+        self.running.send_modify(|running| *running += 1);
+        TaskGuard {
+            running: self.running.clone(),
+        }
+    }
+
+    /// Runs a counted task. It continues even if the caller stops waiting for it.
+    pub fn spawn<F>(&self, task: F) -> tokio::task::JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        let guard = self.enter();
+        tokio::spawn(async move {
+            let output = task.await;
+            drop(guard);
+            output
+        })
+    }
+
+    /// Waits until no task runs, but not beyond the deadline. Returns how many are left.
+    pub async fn idle(&self, deadline: Deadline) -> usize {
+        let mut running = self.running.subscribe();
+        let waited = tokio::time::timeout(deadline.left(), running.wait_for(|running| *running == 0)).await;
+        if matches!(waited, Ok(Ok(_))) {
+            0
+        } else {
+            *self.running.borrow()
+        }
+    }
+}
+
+impl Drop for TaskGuard {
+    fn drop(&mut self) {
+        self.running.send_modify(|running| *running -= 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_drain_can_be_undone() {
+        let lifecycle = Lifecycle::default();
+        lifecycle.advance(Phase::Draining);
+        lifecycle.advance(Phase::Serving);
+        assert_eq!(lifecycle.phase(), Phase::Draining);
+        lifecycle.reached(Phase::Serving).await;
+        lifecycle.resume();
+        assert_eq!(lifecycle.phase(), Phase::Serving);
+        lifecycle.advance(Phase::Stopping);
+        lifecycle.resume();
+        assert_eq!(lifecycle.phase(), Phase::Stopping);
+    }
+
+    #[tokio::test]
+    async fn clients_are_repeatedly_asked_to_leave_during_a_drain() {
+        const AGAIN: Duration = Duration::from_millis(10);
+        let lifecycle = Lifecycle::default();
+        let leave = |lifecycle: &Lifecycle| {
+            let lifecycle = lifecycle.clone();
+            tokio::spawn(async move { lifecycle.clients_should_leave(AGAIN).await })
+        };
+        let serving = leave(&lifecycle);
+        lifecycle.advance(Phase::Serving);
+        tokio::time::sleep(AGAIN * 3).await;
+        assert!(!serving.is_finished());
+        lifecycle.advance(Phase::Draining);
+        serving.await.unwrap();
+        leave(&lifecycle).await.unwrap();
+        leave(&lifecycle).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_stop_waits_for_work_until_its_deadline() {
+        let tasks = Tasks::default();
+        let (finish, finished) = tokio::sync::oneshot::channel::<()>();
+        tasks.spawn(async move {
+            let _ = finished.await;
+        });
+        assert_eq!(tasks.idle(Deadline::after(Duration::from_millis(20))).await, 1);
+        finish.send(()).unwrap();
+        assert_eq!(tasks.idle(Deadline::after(Duration::from_secs(5))).await, 0);
+    }
+}

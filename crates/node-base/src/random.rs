@@ -1,0 +1,16 @@
+//! Random bytes for keys.
+
+use holdfast_wire::status::Reason;
+
+use super::failure::Failure;
+
+pub fn random<const N: usize>() -> Result<[u8; N], Failure> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|error| {
+        Failure::new(
+            Reason::Internal,
+            format!("the operating system provides no random numbers: {error}"),
+        )
+    })?;
+    Ok(bytes)
+}

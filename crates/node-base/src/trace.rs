@@ -1,0 +1,270 @@
+//! One trace id for all modules and nodes that a call passes, as in W3C Trace Context.
+//!
+//! A caller may send `traceparent`. Otherwise this node creates the id, and returns it in the
+//! answer's `traceparent`. The id is a field of the request's span, goes with a forwarded request,
+//! and is recorded with each change event.
+//!
+//! If the node exports traces, this module also decides which requests are exported. A caller that
+//! traces its requests has decided it with the flag "sampled". For other callers, the first node
+//! decides, and the next one follows.
+
+use tonic::metadata::MetadataMap;
+use uuid::Uuid;
+
+/// The metadata key of the trace, in a client's call and in the answer.
+pub const TRACEPARENT: &str = "traceparent";
+
+/// The metadata key for what `traceparent` has no place for.
+const TRACESTATE: &str = "tracestate";
+/// With this `tracestate`, the Rust client says that it only created the trace id, and exports
+/// nothing. Its "sampled" flag then means nothing, and its span does not exist.
+const UNDECIDED: &str = "holdfast=undecided";
+
+/// A `traceparent` of version 00: the version, the trace id, the parent and the flags.
+const SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
+
+/// The flag "sampled": the trace is exported.
+const SAMPLED: u8 = 0b01;
+/// The flags that are passed on with the trace id: "sampled", and "random trace id" (Trace Context
+/// Level 2). Other flags have no known meaning, so they are not passed on.
+const FLAGS: u8 = 0b11;
+
+/// A trace, as far as this node takes part in it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TraceContext {
+    /// 32 lower-case hex digits, not all zero.
+    pub trace_id: String,
+    /// Those of [`FLAGS`] that the caller set.
+    flags: u8,
+    /// Whether this node created the id, so that the caller does not know it yet.
+    drawn: bool,
+    /// The span that this node exports for the request. `None`: it exports none.
+    pub span: Option<SpanIds>,
+}
+
+/// The place of a span in its trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SpanIds {
+    /// Not zero.
+    pub id: u64,
+    /// The caller's span. `None`: the trace begins here.
+    pub parent: Option<u64>,
+}
+
+impl TraceContext {
+    /// The caller's trace, or a new one. `sampling_ratio`: the share of requests that this node
+    /// exports if their callers have not decided. `None`: this node exports no traces.
+    pub fn of_call(metadata: &MetadataMap, sampling_ratio: Option<f64>) -> Self {
+        let state = sampling_ratio.and_then(|_| text(metadata, TRACESTATE));
+        Self::of(text(metadata, TRACEPARENT), state, sampling_ratio)
+    }
+
+    /// The same for a call with this `traceparent` and `tracestate`.
+    pub fn of(parent: Option<&str>, state: Option<&str>, sampling_ratio: Option<f64>) -> Self {
+        let given = parent.and_then(Self::parse);
+        let is_decided = sampling_ratio.is_some() && state != Some(UNDECIDED);
+        match (given, sampling_ratio) {
+            (Some((trace, parent)), _) if is_decided => trace.exported(Some(parent)),
+            (given, Some(ratio)) => {
+                let mut trace = given.map_or_else(Self::fresh, |(trace, _)| trace);
+                trace.flags &= !SAMPLED;
+                if rand::random_bool(ratio) {
+                    trace.flags |= SAMPLED;
+                }
+                trace.exported(None)
+            }
+            (given, None) => given.map_or_else(Self::fresh, |(trace, _)| trace),
+        }
+    }
+
+    /// The trace of a request that another node forwards. `exports`: whether this node exports
+    /// traces.
+    pub fn of_forwarded(header: &str, exports: bool) -> Self {
+        match Self::parse(header) {
+            Some((trace, parent)) if exports => trace.exported(Some(parent)),
+            Some((trace, _)) => trace,
+            None => Self::fresh(),
+        }
+    }
+
+    /// A new trace, which is not exported.
+    pub fn fresh() -> Self {
+        TraceContext {
+            trace_id: Uuid::now_v7().simple().to_string(),
+            flags: 0,
+            drawn: true,
+            span: None,
+        }
+    }
+
+    /// Gives the request a span if its trace is sampled.
+    fn exported(self, parent: Option<u64>) -> Self {
+        let span = (self.flags & SAMPLED != 0).then(|| SpanIds {
+            id: new_span_id(),
+            parent,
+        });
+        TraceContext { span, ..self }
+    }
+
+    /// Reads version 00. Of later versions, it reads the part that version 00 has. Also returns the
+    /// caller's span.
+    fn parse(text: &str) -> Option<(Self, u64)> {
+        let (known, rest) = text.split_at_checked(SHAPE.len())?;
+        let fits = |(byte, shape): (u8, u8)| match shape {
+            b'-' => byte == b'-',
+            _ => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
+        };
+        if !known.bytes().zip(SHAPE.bytes()).all(fits) {
+            return None;
+        }
+        let (version, trace_id, parent, flags) = (&known[..2], &known[3..35], &known[36..52], &known[53..]);
+        let has_ended = rest.is_empty() || (version != "00" && rest.starts_with('-'));
+        let set = |text: &str| text.bytes().any(|b| b != b'0');
+        if !(version != "ff" && has_ended && set(trace_id) && set(parent)) {
+            return None;
+        }
+        let flags = u8::from_str_radix(flags, 16).ok()? & FLAGS;
+        let parent = u64::from_str_radix(parent, 16).ok()?;
+        let trace = TraceContext {
+            trace_id: trace_id.to_owned(),
+            flags,
+            drawn: false,
+            span: None,
+        };
+        Some((trace, parent))
+    }
+
+    /// The `traceparent` of what this node does for the request: the same trace, with this node's
+    /// span or a new id as parent.
+    pub fn to_header(&self) -> String {
+        self.header(self.span.map_or_else(new_span_id, |span| span.id), self.flags)
+    }
+
+    /// The `traceparent` for the caller, if it does not know the trace.
+    pub fn news(&self) -> Option<String> {
+        self.drawn.then(|| self.to_header())
+    }
+
+    /// The `traceparent` for the node to which this one forwards the request. `span_id`: the span
+    /// of the forwarding. If this node exports the request, but not this part of it, the other node
+    /// does not export it either. Otherwise an import would have a span for each account.
+    pub fn to_next_node(&self, span_id: Option<u64>) -> String {
+        match (self.span, span_id) {
+            (None, _) => self.to_header(),
+            (Some(_), Some(id)) => self.header(id, self.flags),
+            (Some(_), None) => self.header(new_span_id(), self.flags & !SAMPLED),
+        }
+    }
+
+    /// Each call makes one, and `format!` would take several times as long.
+    fn header(&self, parent: u64, flags: u8) -> String {
+        let mut header = String::with_capacity(SHAPE.len());
+        header.extend(["00-", &self.trace_id]);
+        for (number, digits) in [(parent, 16), (flags.into(), 2)] {
+            header.push('-');
+            let digit = |at: u32| char::from_digit((number >> (4 * at)) as u32 % 16, 16);
+            header.extend((0..digits).rev().filter_map(digit));
+        }
+        header
+    }
+}
+
+/// An id for a span. Zero is not a valid one.
+pub(crate) fn new_span_id() -> u64 {
+    rand::random::<u64>().max(1)
+}
+
+fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
+    metadata.get(key)?.to_str().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIVEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    const PARENT: u64 = 0x00f0_67aa_0ba9_02b7;
+
+    #[test]
+    fn a_trace_keeps_its_id_and_flags_between_nodes() {
+        let trace = TraceContext::of_forwarded(GIVEN, false);
+        assert_eq!(trace.trace_id, "4bf92f3577b34da6a3ce929d0e0e4736");
+        let next = trace.to_next_node(None);
+        assert_ne!(next, GIVEN);
+        assert_eq!(trace.header(PARENT, SAMPLED), GIVEN);
+        let later_version = format!("01{}-more", &GIVEN[2..]);
+        assert_eq!(TraceContext::of_forwarded(&later_version, false), trace);
+        assert_eq!(TraceContext::of_forwarded(&next, false), trace);
+        for (flags, kept) in [("00", "00"), ("02", "02"), ("03", "03"), ("ff", "03")] {
+            let given = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");
+            let next = TraceContext::of_forwarded(&given, false).to_header();
+            assert!(next.ends_with(&format!("-{kept}")), "{flags}: {next}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_header_starts_a_new_trace() {
+        for bad in [
+            "",
+            "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7",
+            "00-00000000000000000000000000000000-00f067aa0ba902b7-01",
+            "00-4BF92F3577B34DA6A3CE929D0E0E4736-00f067aa0ba902b7-01",
+            "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01-extra",
+            "ff-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
+            "01-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-011",
+            "00-4bf92f3577b34da6a3ce929d0e0e473-600f067aa0ba902b7-01",
+            "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-0é",
+        ] {
+            assert_eq!(TraceContext::parse(bad), None, "{bad:?}");
+            assert_eq!(TraceContext::of_forwarded(bad, true).trace_id.len(), 32);
+        }
+    }
+
+    /// A call with this `traceparent` and `tracestate`, if they are not empty.
+    fn call(traceparent: &str, tracestate: &str) -> MetadataMap {
+        let mut metadata = MetadataMap::new();
+        for (key, value) in [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)] {
+            if !value.is_empty() {
+                metadata.insert(key, value.parse().unwrap());
+            }
+        }
+        metadata
+    }
+
+    #[test]
+    fn a_caller_that_traces_its_requests_decides_which_are_exported() {
+        let unsampled = GIVEN.replace("-01", "-00");
+        for ratio in [0.0, 1.0] {
+            let sampled = TraceContext::of_call(&call(GIVEN, "other=1"), Some(ratio));
+            assert_eq!(sampled.span.unwrap().parent, Some(PARENT));
+            assert_eq!(
+                TraceContext::of_call(&call(&unsampled, ""), Some(ratio)).span,
+                None
+            );
+        }
+        assert_eq!(TraceContext::of_call(&call(GIVEN, ""), None).span, None, "off");
+    }
+
+    #[test]
+    fn the_first_node_decides_for_other_callers() {
+        for (traceparent, tracestate) in [("", ""), (GIVEN, UNDECIDED)] {
+            let call = call(traceparent, tracestate);
+            let exported = TraceContext::of_call(&call, Some(1.0));
+            assert_eq!(exported.span.unwrap().parent, None, "the trace begins here");
+            assert!(exported.to_header().ends_with("-01"));
+            let left_out = TraceContext::of_call(&call, Some(0.0));
+            assert_eq!(left_out.span, None);
+            assert!(left_out.to_next_node(Some(7)).ends_with("-00"));
+        }
+    }
+
+    #[test]
+    fn the_next_node_continues_the_span_of_the_forwarding() {
+        let trace = TraceContext::of_call(&call(GIVEN, ""), Some(1.0));
+        let next = TraceContext::of_forwarded(&trace.to_next_node(Some(7)), true);
+        assert_eq!(next.trace_id, trace.trace_id);
+        assert_eq!(next.span.unwrap().parent, Some(7));
+        let item = TraceContext::of_forwarded(&trace.to_next_node(None), true);
+        assert_eq!((item.trace_id, item.span), (trace.trace_id, None));
+    }
+}

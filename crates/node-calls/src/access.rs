@@ -1,0 +1,184 @@
+//! Who may do what.
+//!
+//! The rules are in one replicated row. Each node checks its calls by the rules that it has
+//! applied. These may be a moment old, so some checks are repeated:
+//!
+//! - A refusal counts only after a read barrier, because the caller may have got its role a moment
+//!   ago.
+//! - The caller of a read is checked again after the read. If the read passed a barrier, this node
+//!   now knows all rules that were acknowledged before the read began.
+//! - The caller of a change is checked again by the leader, which knows all rules.
+//! - The caller of a stream is checked every second while the stream runs.
+//!
+//! The same checks refuse a certificate that is revoked or out of date (`certificate`), and a
+//! `token` that has ended.
+//!
+//! Each method declares its roles in the protocol, and each collection of items has its own
+//! (`collections`). A role may be limited to the realm that a request names. [`shown`] limits and
+//! records how many accounts a caller gets to see, whatever the method.
+
+mod certificate;
+pub mod shown;
+mod token;
+
+use std::time::Duration;
+
+use holdfast_api::methods::{self, Callers};
+use holdfast_markers::planted;
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::rules::require;
+use holdfast_node_shard::{Shard, purged, reads, realms, rules};
+use holdfast_node_transport::{self as transport, Shown};
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use tonic::metadata::MetadataMap;
+use tonic::{Extensions, Status};
+
+use crate::call::{self, Call};
+use crate::{Calls, audit};
+
+/// How long the confirmation of a refusal may take. Longer than an election.
+const CONFIRM: Duration = Duration::from_secs(3);
+/// How often the caller of a stream is checked.
+const CHECK_STREAM: Duration = Duration::from_secs(1);
+
+/// Refuses a caller whose certificate or token no longer counts.
+pub fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
+    certificate::check(shard, call)?;
+    token::check(shard, call)
+}
+
+/// Refuses a caller without a valid identity or a role for this method, by the rules that this
+/// node has applied.
+pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+    check_identity(shard, call)?;
+    match callers {
+        Callers::All => Ok(()),
+        Callers::With(roles) => {
+            require(shard, &call.caller, call.realm.as_ref(), roles).or_else(|refusal| match &call.realm {
+                Some(realm) if purged::admits(shard, realm, &call.caller, roles) => Ok(()),
+                _ => Err(refusal),
+            })
+        }
+    }
+}
+
+/// Refuses a request for the console or the metrics, if their port knows its callers. They show the
+/// same as GetOverview, so they need the same role.
+pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Status> {
+    let is_guarded = calls.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
+    let tls = calls.node.tls.as_ref().filter(|_| is_guarded);
+    let caller = match tls.map_or(Shown::NotAsked, |tls| tls.shown(extensions)) {
+        Shown::NotAsked => return Ok(()),
+        Shown::Nothing => return Err(Status::unauthenticated("this page needs a client certificate")),
+        shown => call::caller(shown, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
+    };
+    let method = &methods::GET_OVERVIEW;
+    let call = Call {
+        caller,
+        certificate: transport::caller_certificate(extensions),
+        address: transport::caller_address(extensions),
+        ..Call::of_the_cluster(method.deadline)
+    };
+    check(&calls.shard, method.callers, &call).map_err(|refusal| {
+        audit::refused(calls, &call, method, refusal.reason());
+        refusal.for_node()
+    })
+}
+
+/// Refuses a call whose caller has no role for this method. If that cannot be confirmed, the
+/// failure says so.
+pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+    match check(shard, callers, call) {
+        Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
+            // Boxed. Otherwise the future of every call would reserve memory for this rare step.
+            Box::pin(reads::read_barrier(shard, call.deadline.at_most(CONFIRM))).await?;
+            check(shard, callers, call)
+        }
+        checked => checked,
+    }
+}
+
+/// Like [`admit`], for a stream that names its realm later. Its caller must be admitted again then.
+pub async fn admit_for_now(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+    let refusal = match admit(shard, callers, call).await {
+        Err(refusal) if refusal.reason() == Reason::RoleMissing => refusal,
+        other => return other,
+    };
+    let has_role = rules::enforced(shard)?.is_some_and(|rules| {
+        let mut roles = rules
+            .value
+            .realms_of(call.caller.as_str())
+            .flat_map(|(_, roles)| roles);
+        roles.any(|role| callers.include(*role))
+    });
+    if has_role { Ok(()) } else { Err(refusal) }
+}
+
+/// Runs the work of a stream, and ends it when its caller loses the role for this method, its
+/// certificate or token ends, or its realm is deleted.
+pub async fn while_allowed(
+    shard: &Shard,
+    callers: Callers,
+    call: &Call,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let number = || {
+        let realm = call
+            .realm
+            .as_ref()
+            .map(|name| realms::by_name(shard, &shard.group.view(), name));
+        Ok::<_, Failure>(realm.transpose()?.map(|realm| realm.value.number))
+    };
+    let first = number()?;
+    let allowed = || {
+        check(shard, callers, call)?;
+        if number()? != first {
+            let why = "the realm was purged, and a new one has its name";
+            return Err(Failure::new(Reason::RealmNotFound, why));
+        }
+        Ok(())
+    };
+    until_refused(allowed, work).await
+}
+
+/// Runs the work of a stream, and ends it when a regular check fails.
+pub async fn until_refused(
+    allowed: impl Fn() -> Result<(), Failure>,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let refused = async {
+        loop {
+            tokio::time::sleep(CHECK_STREAM).await;
+            if let Err(refusal) = allowed() {
+                return refusal;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = work => ended,
+        refusal = refused => Err(refusal),
+    }
+}
+
+/// The alarm of a node that does not enforce the rules.
+pub fn conditions(shard: &Shard) -> Option<Condition> {
+    if transport::knows_callers(shard.node.tls.as_ref()) {
+        return None;
+    }
+    let rules = shard.access.read(&shard.group.view());
+    let rules = rules.map_err(|error| shard.stop_on_unreadable_row(&error));
+    let rules = rules.ok().flatten()?;
+    if rules.value.roles.is_empty() {
+        return None;
+    }
+    let what = "there are rules about who may do what, but every caller may do everything here, because this node \
+                does not ask for certificates; set tls.ca, or remove the rules";
+    Some(Condition {
+        kind: v1::AlarmKind::RolesNotEnforced,
+        member: None,
+        what: what.to_owned(),
+    })
+}

@@ -1,0 +1,112 @@
+//! Counts the different accounts that each caller has seen on this node within a day.
+//!
+//! An account counts once, so a program may read the same pages as often as it likes. Only a hash
+//! of each name is kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// How long after a caller's first account its count begins again.
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// What each caller has seen, by its name.
+#[derive(Debug, Default)]
+pub struct Allowances(Mutex<BTreeMap<String, Seen>>);
+
+/// Counts as one account until it is dropped.
+pub(crate) type Reserved = Arc<()>;
+
+#[derive(Debug)]
+struct Seen {
+    until: Instant,
+    accounts: BTreeSet<u64>,
+    /// Each change in progress has a clone.
+    changing: Reserved,
+}
+
+impl Allowances {
+    /// Counts these accounts, unless the caller would then have seen more than `limit`. The error
+    /// is the time until its count begins again.
+    pub(super) fn take(
+        &self,
+        caller: &str,
+        accounts: &[&str],
+        limit: usize,
+        now: Instant,
+    ) -> Result<(), Duration> {
+        let mut new = hashes(accounts);
+        self.with(caller, now, |seen| {
+            new.retain(|account| !seen.accounts.contains(account));
+            if !new.is_empty() && seen.accounts.len() + new.len() > limit {
+                return Err(seen.until - now);
+            }
+            seen.accounts.extend(new);
+            Ok(())
+        })
+    }
+
+    /// Reserves room for the account of a change. The error is as for [`Self::take`].
+    pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reserved, Duration> {
+        self.with(caller, now, |seen| {
+            match seen.accounts.len() + Arc::strong_count(&seen.changing) <= limit {
+                true => Ok(seen.changing.clone()),
+                false => Err(seen.until - now),
+            }
+        })
+    }
+
+    /// Counts these accounts in any case.
+    pub(super) fn add(&self, caller: &str, accounts: &[&str], now: Instant) {
+        self.with(caller, now, |seen| seen.accounts.extend(hashes(accounts)));
+    }
+
+    fn with<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut Seen) -> T) -> T {
+        let mut callers = self.0.lock();
+        callers.retain(|_, seen| seen.until > now);
+        change(callers.entry(caller.to_owned()).or_insert_with(|| Seen {
+            until: now + DAY,
+            accounts: BTreeSet::new(),
+            changing: Reserved::default(),
+        }))
+    }
+}
+
+fn hashes(accounts: &[&str]) -> BTreeSet<u64> {
+    let hash = |name: &&str| {
+        let mut hasher = DefaultHasher::new();
+        name.hash(&mut hasher);
+        hasher.finish()
+    };
+    accounts.iter().map(hash).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_account_counts_once_for_a_day() {
+        let (allowances, first) = (Allowances::default(), Instant::now());
+        let take = |caller, accounts: &[&str], now| allowances.take(caller, accounts, 3, now);
+        assert_eq!(take("crm", &["ann", "bob", "ann"], first), Ok(()));
+        let later = first + DAY / 4;
+        assert_eq!(take("crm", &["cleo", "dan"], later), Err(DAY / 4 * 3));
+        let last = allowances.reserve("crm", 3, later);
+        assert!(last.is_ok(), "a refused page does not count");
+        assert!(
+            allowances.reserve("crm", 3, later).is_err(),
+            "a change in progress does"
+        );
+        drop(last);
+        assert_eq!(take("crm", &["bob", "cleo"], later), Ok(()));
+        assert!(allowances.reserve("crm", 3, later).is_err() && take("crm", &["dan"], later).is_err());
+        assert_eq!(take("crm", &["ann"], later), Ok(()));
+        assert_eq!(take("desk", &["dan"], later), Ok(()));
+        assert_eq!(take("crm", &["dan", "eve", "fay"], first + DAY), Ok(()));
+    }
+}

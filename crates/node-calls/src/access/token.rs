@@ -1,0 +1,29 @@
+//! Refuses calls with a token that has ended, or that the cluster cannot give roles to.
+
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::{Shard, rules};
+use holdfast_types::{Feature, TOKEN_CALLER};
+use holdfast_wire::status::{Problem, Reason};
+
+use crate::call::Call;
+
+/// Goes by the caller's name, because a forwarded call has nothing else of its token.
+pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
+    let name = call.caller.as_str();
+    if !name.starts_with(TOKEN_CALLER) {
+        return Ok(());
+    }
+    if let Some(token) = &call.token {
+        token.check(shard.node.clock.now())?;
+    }
+    // A leader of an earlier release would give this caller the roles of `*`.
+    let until = if !shard.has(Feature::Tokens) {
+        "the upgrade is final"
+    } else if rules::enforced(shard)?.is_none_or(|rules| rules.value.roles.is_empty()) {
+        "roles are in force"
+    } else {
+        return Ok(());
+    };
+    let why = format!("{name:?} has no role, because tokens count only once {until}");
+    Err(Problem::new(Reason::RoleMissing, why).fact("caller", name).into())
+}

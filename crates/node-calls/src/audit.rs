@@ -1,0 +1,442 @@
+//! The audit log: who uses the rights that matter most, and who tries to without having them.
+//!
+//! Each node records the calls that it answers. Once per second it makes a *step* of its new
+//! records, which the leader stores in one log entry. So a login, which reads credentials, costs no
+//! log entry of its own. Ordinary reads and writes leave no record; `access::shown` decides which
+//! reads do. The records of exports, and of what operators do, are stored before the call is
+//! answered.
+//!
+//! Each record is also a line in the node's own log, from where it can be shipped.
+//!
+//! During an election, steps wait in memory. If there are too many, the oldest are lost. While an
+//! upgrade can be undone, records of a kind that the earlier release could not read are not stored.
+//! Only the nodes' own logs have them.
+
+mod collected;
+mod storage;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::methods::{self, Method};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
+use holdfast_node_base::steady_time::STEP_MS_MAX;
+use holdfast_node_shard::{Shard, realms};
+use holdfast_node_write::feature_level;
+use holdfast_storage::schema;
+use holdfast_types::{
+    AccountId, AuditEntry, AuditGroup, AuditKind, AuditedCall, Feature, Millis, RealmNumber,
+};
+use holdfast_wire::convert::accounts::account_name;
+use holdfast_wire::convert::check::Check;
+use holdfast_wire::internal::{AuditPart, AuditStep};
+use holdfast_wire::status::{Problem, Reason, reason_name};
+use holdfast_wire::{json, v1};
+use parking_lot::Mutex;
+use prost::Message;
+
+use self::collected::Collected;
+use crate::access::shown::Allowances;
+use crate::call::Call;
+use crate::{Calls, router};
+
+/// How often a node makes a step of its new records.
+const COLLECT: Duration = Duration::from_secs(1);
+/// How long storing one step may take, before it is tried again.
+const STORE: Duration = Duration::from_secs(5);
+/// How long the answer to an operator waits until its record is stored.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum number of steps that wait to be stored.
+const WAITING_MAX: usize = 64;
+/// Maximum length of a request in a record, bytes.
+const REQUEST_BYTES_MAX: usize = 2_000;
+/// Maximum length of an actor or a reason, bytes. A longer one is refused, but the refused call is
+/// recorded.
+const REASON_BYTES_MAX: usize = 1_024;
+/// The target of the log lines.
+const TARGET: &str = "audit";
+
+/// The records of this node that are not stored yet.
+#[derive(Default)]
+pub(crate) struct Audit {
+    collected: Mutex<Collected>,
+    /// Tells that the records must not wait for the next second.
+    filling_up: tokio::sync::Notify,
+    /// Locked while records are stored, so that only one task does it.
+    waiting: tokio::sync::Mutex<Waiting>,
+    /// Which accounts each caller has seen.
+    pub(crate) allowances: Allowances,
+}
+
+/// The steps that are not stored yet.
+#[derive(Default)]
+struct Waiting {
+    /// The time of the newest step. Each step gets a later one, because the keys of its rows
+    /// contain it.
+    last: Millis,
+    /// The steps, oldest first, each with its number of records.
+    steps: VecDeque<(AuditStep, usize)>,
+}
+
+/// What the audit log needs to know about a call that has begun.
+pub struct Begun {
+    method: &'static Method,
+    pub call: Call,
+    /// The encoded request, if the log has all calls of the method.
+    request: Option<Vec<u8>>,
+}
+
+/// The beginning of each request about one account.
+#[derive(Message)]
+struct AboutAccount {
+    #[prost(string, tag = "1")]
+    name: String,
+}
+
+impl Begun {
+    /// Keeps what a record of this call would need. `request` encodes the call's request. It is
+    /// used only if the log has all calls of the method.
+    pub fn new(method: &'static Method, call: &Call, request: impl FnOnce() -> Vec<u8>) -> Self {
+        Begun {
+            method,
+            call: call.clone(),
+            request: (method.audit != methods::Audit::Refusals).then(request),
+        }
+    }
+
+    /// Records the call if it belongs into the log. `error`: why it failed, if it did. `deadline`:
+    /// that of the call.
+    pub async fn ended(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
+        if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
+            refused(calls, &self.call, self.method, reason);
+        } else if self.record(calls, error) {
+            // Boxed. Otherwise the future of every call would reserve memory for this rare step.
+            Box::pin(flush_before_answer(calls, deadline)).await;
+        }
+    }
+
+    /// Records the call with its request, if the log has all calls of the method. Returns whether
+    /// it has.
+    fn record(&self, calls: &Calls, error: Option<Reason>) -> bool {
+        let Some(request) = &self.request else {
+            return false;
+        };
+        let method = json::Method::at(&format!("/{}", self.method.name));
+        let described = method.map(|method| method.describe(request)).unwrap_or_default();
+        let call = AuditedCall {
+            error: error.map_or("", reason_name).to_owned(),
+            actor: shortened(described.actor, REASON_BYTES_MAX),
+            reason: shortened(described.reason, REASON_BYTES_MAX),
+            ..audited_call(&self.call, self.method.name)
+        };
+        let about =
+            (self.method.audit == methods::Audit::ActsOnAccounts).then(|| AboutAccount::decode(&request[..]));
+        let account = about.and_then(Result::ok).map(|about| about.name);
+        let entry = AuditEntry {
+            request: shortened(described.request, REQUEST_BYTES_MAX),
+            account: account
+                .filter(|name| Check::new().account_name("name", name).is_some())
+                .unwrap_or_default(),
+            ..AuditEntry::default()
+        };
+        let kind = match self.method.audit {
+            methods::Audit::Exports => AuditKind::Export,
+            _ => AuditKind::Act,
+        };
+        record(calls, kind, call, [entry]);
+        true
+    }
+}
+
+/// Records a call whose caller goes away before the answer, because its change may still take
+/// effect.
+pub struct Unfinished<'a> {
+    calls: &'a Calls,
+    begun: Option<&'a Begun>,
+}
+
+impl<'a> Unfinished<'a> {
+    pub fn new(calls: &'a Calls, begun: &'a Begun) -> Self {
+        let begun = Some(begun);
+        Unfinished { calls, begun }
+    }
+
+    /// The work has ended, so [`Begun::ended`] records the call.
+    pub fn finished(mut self) {
+        self.begun = None;
+    }
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if let Some(begun) = self.begun {
+            begun.record(self.calls, Some(Reason::OutcomeUnknown));
+        }
+    }
+}
+
+fn is_refusal(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::RoleMissing | Reason::CertificateRevoked | Reason::CertificateExpired | Reason::TokenExpired
+    )
+}
+
+/// Records that a caller lacked a role or a valid certificate.
+pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
+    let call = AuditedCall {
+        error: reason_name(reason).to_owned(),
+        ..audited_call(call, method.name)
+    };
+    record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
+}
+
+/// Records that a call had a bad token, or no identity at all.
+pub(crate) fn unidentified(calls: &Calls, call: &Call, method: &Method, problem: &Problem) {
+    let call = AuditedCall {
+        error: reason_name(problem.reason).to_owned(),
+        reason: problem.metadata.get("cause").cloned().unwrap_or_default(),
+        ..audited_call(call, method.name)
+    };
+    record(calls, AuditKind::Refusal, call, [AuditEntry::default()]);
+}
+
+/// Records that a caller has read the credentials of an account.
+pub fn credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext, account: &str) {
+    let call = AuditedCall {
+        actor: context.actor,
+        reason: context.reason,
+        ..audited_call(call, methods::GET_LOGIN_RECORD.name)
+    };
+    record(calls, AuditKind::CredentialRead, call, [about(account)]);
+}
+
+/// Records what a call has done to an account, if its method alone does not tell.
+pub fn effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
+    record(calls, kind, audited_call(call, method), [about(account)]);
+}
+
+/// Records that the cluster has purged an account after its grace period.
+pub fn purged_in_time(calls: &Calls, call: &Call, realm: RealmNumber, account: &AccountId) {
+    // The purge has just read the realm, so this fails only if the node is stopping.
+    if let Ok(realm) = realms::by_number(&calls.shard, &calls.shard.group.view(), realm) {
+        let name = account_name(&realm.value.id, account);
+        effect(calls, AuditKind::Purge, call, methods::PURGE_ACCOUNT.name, &name);
+    }
+}
+
+/// Records that a caller got these accounts: each `by_name`, or else their number. The record does
+/// not have the request, because the text of a search is personal data.
+pub(crate) fn accounts_shown(calls: &Calls, call: &Call, method: &Method, accounts: &[&str], by_name: bool) {
+    let call = audited_call(call, method.name);
+    if by_name {
+        record(calls, AuditKind::Read, call, accounts.iter().copied().map(about));
+    } else if !accounts.is_empty() {
+        let entry = AuditEntry {
+            accounts_read: accounts.len() as u64,
+            ..AuditEntry::default()
+        };
+        record(calls, AuditKind::Read, call, [entry]);
+    }
+}
+
+fn about(account: &str) -> AuditEntry {
+    AuditEntry {
+        account: account.to_owned(),
+        ..AuditEntry::default()
+    }
+}
+
+fn audited_call(call: &Call, method: &str) -> AuditedCall {
+    AuditedCall {
+        caller: call.caller.as_str().to_owned(),
+        certificate: call.serial_number(),
+        address: call
+            .address
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        method: method.to_owned(),
+        ..AuditedCall::default()
+    }
+}
+
+/// Adds entries, each for one call at this time.
+fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
+    let time = calls.node.clock.now();
+    let mut collected = calls.audit.collected.lock();
+    for entry in entries {
+        let entry = AuditEntry {
+            time,
+            count: 1,
+            ..entry
+        };
+        collected.add(kind, call.clone(), entry);
+    }
+    if collected.is_filling_up() {
+        calls.audit.filling_up.notify_one();
+    }
+}
+
+fn shortened(text: String, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text;
+    }
+    format!("{}…", &text[..text.floor_char_boundary(bytes_max)])
+}
+
+/// Stores the records of this node, as long as it runs.
+pub async fn keep(calls: Arc<Calls>) {
+    loop {
+        drop(tokio::time::timeout(COLLECT, calls.audit.filling_up.notified()).await);
+        flush(&calls).await;
+    }
+}
+
+/// Stores all records, if the cluster can store them now.
+pub async fn flush(calls: &Calls) {
+    let mut waiting = calls.audit.waiting.lock().await;
+    waiting.put_together(calls);
+    if !is_stored(&calls.shard) {
+        return;
+    }
+    while let Some((step, _)) = waiting.steps.front() {
+        if let Err(failure) = store(calls, step).await {
+            tracing::debug!(reason = ?failure.reason(), "records of the audit log could not be stored yet");
+            return;
+        }
+        waiting.steps.pop_front();
+    }
+}
+
+/// If this takes too long, the records are stored later. The answer must still arrive in time.
+pub async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
+    drop(tokio::time::timeout(PATIENCE.min(deadline.left() / 2), flush(calls)).await);
+}
+
+/// Whether the cluster stores the audit log.
+pub fn is_stored(shard: &Shard) -> bool {
+    feature_level::is_available(shard, Feature::AuditLog)
+}
+
+/// The feature with which all members can read the records of a kind.
+fn feature_of(kind: AuditKind) -> Feature {
+    match kind {
+        AuditKind::Act | AuditKind::Export | AuditKind::CredentialRead | AuditKind::Refusal => {
+            Feature::AuditLog
+        }
+        AuditKind::Read | AuditKind::Purge => Feature::AuditOfReads,
+    }
+}
+
+async fn store(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
+    let call = Call::of_the_cluster(STORE);
+    match tokio::time::timeout(STORE, router::route(calls, step, &call, None)).await {
+        Ok(stored) => stored.map(drop),
+        Err(_) => Err(Problem::outcome_unknown().into()),
+    }
+}
+
+impl Waiting {
+    /// Takes the new records, logs them, and makes steps of them.
+    fn put_together(&mut self, calls: &Calls) {
+        let (parts, mut lost) = {
+            let mut collected = calls.audit.collected.lock();
+            collected.take()
+        };
+        for part in parts {
+            // Each part needs a time of its own, but none from before the clock was set back.
+            let (now, next) = (calls.shard.wall(), self.last.plus(1));
+            self.last = if next > now.plus(STEP_MS_MAX) {
+                now
+            } else {
+                now.max(next)
+            };
+            let (time, records) = (self.last, part.records);
+            let mut parts = Vec::new();
+            for (kind, groups) in part.by_kind() {
+                log(kind, &groups);
+                // A leader of the release before would refuse the whole step.
+                if feature_of(kind) == Feature::AuditLog
+                    || feature_level::is_available(&calls.shard, feature_of(kind))
+                {
+                    parts.push(AuditPart {
+                        kind: kind as u32,
+                        records: schema::audit::encode(time, kind, &groups),
+                    });
+                }
+            }
+            if !parts.is_empty() {
+                let step = AuditStep {
+                    node_id: calls.node.id(),
+                    time_ms: time.0,
+                    parts,
+                };
+                self.steps.push_back((step, records));
+            }
+        }
+        while self.steps.len() > WAITING_MAX {
+            let dropped = self.steps.pop_front().map_or(0, |(_, records)| records as u64);
+            if is_stored(&calls.shard) {
+                lost += dropped;
+            }
+        }
+        if lost > 0 {
+            metrics::counter!(AUDIT_RECORDS_LOST_TOTAL).increment(lost);
+            tracing::warn!(
+                lost,
+                "records of the audit log could not be stored in time, and were dropped"
+            );
+        }
+    }
+}
+
+/// Writes records to this node's log. There may be many reads of credentials, so their lines appear
+/// only at the level `debug`.
+fn log(kind: AuditKind, groups: &[AuditGroup]) {
+    for AuditGroup { call, entries } in groups {
+        for entry in entries {
+            let subject = match entry.request.is_empty() {
+                true => &entry.account,
+                false => &entry.request,
+            };
+            macro_rules! log_line {
+                ($level:ident) => {
+                    tracing::$level!(
+                        target: TARGET,
+                        kind = kind.name(),
+                        time_ms = entry.time.0,
+                        caller = call.caller,
+                        certificate = call.certificate,
+                        address = call.address,
+                        method = call.method,
+                        error = call.error,
+                        actor = call.actor,
+                        reason = call.reason,
+                        subject,
+                        count = entry.count,
+                        accounts_read = (entry.accounts_read > 0).then_some(entry.accounts_read),
+                        "a call for the audit log"
+                    )
+                };
+            }
+            match kind {
+                AuditKind::CredentialRead => log_line!(debug),
+                _ => log_line!(info),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_texts_are_shortened_at_a_character() {
+        assert_eq!(shortened("abc".into(), 3), "abc");
+        assert_eq!(shortened("aéé".into(), 4), "aé…");
+    }
+}

@@ -1,0 +1,218 @@
+//! What is known about a call besides its message: the caller, the trace and the deadline.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_api::methods::Method;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::trace::TraceContext;
+use holdfast_node_shard::node::Node;
+use holdfast_node_transport::{self as transport, Presented, Shown, Token};
+use holdfast_types::{ANONYMOUS, Actor, Caller, FieldViolation, RealmId, UNVERIFIED, is_reserved_name};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use tonic::Extensions;
+use tonic::metadata::MetadataMap;
+
+use crate::{Calls, audit};
+
+/// The metadata key with which a caller without a certificate gives its name.
+const CALLER: &str = "holdfast-caller";
+/// Maximum length of the name that a caller gives, bytes.
+const CALLER_BYTES_MAX: usize = 128;
+/// The name under which the cluster itself makes changes.
+pub const THE_CLUSTER: &str = "holdfast";
+
+/// The context of a call.
+#[derive(Debug, Clone)]
+pub struct Call {
+    /// The caller. Two callers may use the same request id without a conflict.
+    pub caller: Caller,
+    /// The realm that it is about, if any. The caller's roles in that realm count.
+    pub realm: Option<RealmId>,
+    /// The certificate that the caller has shown, if any.
+    pub certificate: Option<Arc<Presented>>,
+    /// The token that names the caller, if any. It is not forwarded.
+    pub token: Option<Arc<Token>>,
+    /// Where the call comes from. `None`: not known, as for a forwarded call.
+    pub address: Option<IpAddr>,
+    /// The trace that the call belongs to.
+    pub trace: TraceContext,
+    /// When the caller must have its answer.
+    pub deadline: Deadline,
+}
+
+impl Call {
+    /// Reads the context of a public call.
+    ///
+    /// # Errors
+    /// If the caller has no usable name or a bad token, or lacks an identity that is required.
+    pub fn of(
+        calls: &Calls,
+        metadata: &MetadataMap,
+        connection: &Extensions,
+        method: &Method,
+        trace: &TraceContext,
+    ) -> Result<Self, Problem> {
+        let node = &calls.node;
+        let shown = node
+            .tls
+            .as_ref()
+            .map_or(Shown::NotAsked, |tls| tls.shown(connection));
+        let has_certificate = matches!(shown, Shown::Name(_) | Shown::Nameless);
+        let (named, token) = match token(node, &shown, metadata, connection) {
+            Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
+            Ok(None) => (caller(shown, metadata), Ok(None)),
+            // With names of its own choice, a stranger could fill the audit log.
+            Err(problem) => (caller(shown, &MetadataMap::new()), Err(problem)),
+        };
+        let (caller, token) = match named {
+            // The audit record has the serial number of a certificate without a usable name.
+            Err(problem) if has_certificate => (Caller::new(ANONYMOUS), Err(problem)),
+            named => (named?, token),
+        };
+        let call = Call {
+            caller,
+            realm: None,
+            certificate: transport::caller_certificate(connection),
+            token: None,
+            address: transport::caller_address(connection),
+            trace: trace.clone(),
+            deadline: Deadline::of_call(metadata, method.deadline, method.deadline_max),
+        };
+        let token = token.inspect_err(|problem| audit::unidentified(calls, &call, method, problem))?;
+        Ok(Call { token, ..call })
+    }
+
+    /// The context of work that the cluster does by itself.
+    pub fn of_the_cluster(within: Duration) -> Self {
+        Call {
+            caller: Caller::new(THE_CLUSTER),
+            realm: None,
+            certificate: None,
+            token: None,
+            address: None,
+            trace: TraceContext::fresh(),
+            deadline: Deadline::after(within),
+        }
+    }
+
+    /// The serial number of the caller's certificate. Empty: it has shown none.
+    pub fn serial_number(&self) -> String {
+        let certificate = self.certificate.as_ref();
+        certificate.map_or_else(String::new, |certificate| certificate.serial.to_string())
+    }
+
+    /// The same call, with a deadline at most `budget` from now.
+    pub fn at_most(&self, budget: Duration) -> Self {
+        Call {
+            deadline: self.deadline.at_most(budget),
+            ..self.clone()
+        }
+    }
+
+    /// Completes what the change log records about the actor: an actor without a trace id gets that
+    /// of this call.
+    pub fn complete(&self, actor: &mut Actor) {
+        if actor.trace_id.is_empty() {
+            actor.trace_id.clone_from(&self.trace.trace_id);
+        }
+    }
+}
+
+/// The actor and the reason in a request that the cluster makes by itself.
+pub fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
+    v1::RequestContext {
+        actor: THE_CLUSTER.to_owned(),
+        reason: reason.to_owned(),
+        ..v1::RequestContext::default()
+    }
+}
+
+/// The token of a call. A bad one is refused even beside a good certificate.
+fn token(
+    node: &Node,
+    shown: &Shown,
+    metadata: &MetadataMap,
+    connection: &Extensions,
+) -> Result<Option<Arc<Token>>, Problem> {
+    let (Some(tls), Some(section)) = (&node.tls, &node.config.tls) else {
+        return Ok(None);
+    };
+    let token = tls.token(metadata, connection, &*node.clock)?;
+    if token.is_none() && *shown == Shown::Nothing && section.require_identity {
+        return Err(Problem::new(
+            Reason::IdentityNeeded,
+            "this node needs a client certificate or a token",
+        ));
+    }
+    Ok(token)
+}
+
+/// The name of a caller without a token. With a certificate, it is the name in that. A name that
+/// is not valid is refused, not replaced: under another name, the caller would not find the records
+/// of its earlier requests.
+pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Problem> {
+    let apart = match shown {
+        Shown::Name(name) if is_reserved_name(&name) => {
+            let otherwise = "must not have a name that begins with `token:` or `match:`";
+            return Err(Problem::invalid(vec![FieldViolation::new(
+                "client certificate",
+                otherwise,
+            )]));
+        }
+        Shown::Name(name) => return Ok(Caller::new(name)),
+        Shown::Nameless => {
+            let otherwise = "must have a DNS name, a URI, an email or IP address, or a common name";
+            return Err(Problem::invalid(vec![FieldViolation::new(
+                "client certificate",
+                otherwise,
+            )]));
+        }
+        Shown::Nothing => UNVERIFIED,
+        Shown::NotAsked => "",
+    };
+    let Some(value) = metadata.get(CALLER) else {
+        return Ok(Caller::new(ANONYMOUS));
+    };
+    match value.to_str() {
+        Ok(name) if (1..=CALLER_BYTES_MAX).contains(&name.len()) => {
+            let apart = if is_reserved_name(name) { UNVERIFIED } else { apart };
+            Ok(Caller::new(format!("{apart}{name}")))
+        }
+        _ => {
+            let otherwise = format!("must be 1 to {CALLER_BYTES_MAX} bytes of printable ASCII");
+            Err(Problem::invalid(vec![FieldViolation::new(CALLER, otherwise)]))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificates_name_has_precedence_over_the_given_one() {
+        let mut metadata = MetadataMap::new();
+        let named = |shown: &Shown, metadata: &MetadataMap| {
+            caller(shown.clone(), metadata).map(|caller| caller.as_str().to_owned())
+        };
+        let certificate = Shown::Name("crm.example".into());
+        assert_eq!(named(&Shown::NotAsked, &metadata).unwrap(), "anonymous");
+        assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "anonymous");
+        metadata.insert(CALLER, "billing".parse().unwrap());
+        assert_eq!(named(&Shown::NotAsked, &metadata).unwrap(), "billing");
+        assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
+        // A caller without a certificate cannot take the name in the certificate of another caller.
+        assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "unverified:billing");
+        let problem = named(&Shown::Nameless, &metadata).unwrap_err();
+        assert_eq!(problem.violations[0].field, "client certificate");
+        for bad in [String::new(), "x".repeat(129)] {
+            metadata.insert(CALLER, bad.parse().unwrap());
+            let problem = named(&Shown::NotAsked, &metadata).unwrap_err();
+            assert_eq!(problem.violations[0].field, CALLER);
+            assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Keeps calls away from a cluster that they are not meant for. Behind a tunnel, or after addresses
+//! were handed out anew, a client can reach another cluster at an address that it knows.
+
+use holdfast_api::CLUSTER_KEY;
+use holdfast_api::methods::Method;
+use holdfast_wire::status::{Problem, Reason};
+use tonic::Status;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use uuid::Uuid;
+
+/// The ID of this node's cluster.
+pub struct OwnCluster {
+    id: Uuid,
+    value: MetadataValue<Ascii>,
+}
+
+impl OwnCluster {
+    pub(super) fn new(id: Uuid) -> Self {
+        let value = id.to_string().parse().expect("a UUID is ASCII");
+        OwnCluster { id, value }
+    }
+
+    pub(super) fn add_to(&self, answer: &mut MetadataMap) {
+        answer.insert(CLUSTER_KEY, self.value.clone());
+    }
+
+    /// Refuses a request that names another cluster. The refusal names no leader.
+    pub fn check(&self, method: &Method, request: &MetadataMap) -> Result<(), Status> {
+        let Some(named) = request.get(CLUSTER_KEY) else {
+            return Ok(());
+        };
+        let wanted = match Uuid::try_parse_ascii(named.as_bytes()) {
+            Ok(id) if id == self.id => return Ok(()),
+            Ok(id) => id.to_string(),
+            Err(_) => format!("`{:.64}`, which is no UUID", named.to_str().unwrap_or("?")),
+        };
+        let why = format!(
+            "this node belongs to cluster {}, but the call is for cluster {wanted}",
+            self.id
+        );
+        tracing::debug!(method = method.name, why, "call refused");
+        let mut problem = Problem::new(Reason::WrongCluster, why);
+        if method.has_request_id() {
+            problem = problem.of_request_id();
+        }
+        let mut status = problem.to_status();
+        self.add_to(status.metadata_mut());
+        Err(status)
+    }
+}

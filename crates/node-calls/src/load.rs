@@ -1,0 +1,304 @@
+//! The recent load of this node: how many calls each method had, how many failed, and how long they
+//! took.
+//!
+//! Prometheus has the same numbers for as long as it keeps them. This module has the last ten
+//! seconds of each method, and the last hour of all together. The console and `holdfast top` show
+//! them, and work without Prometheus.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use holdfast_api::methods::{self, Method};
+use holdfast_types::Millis;
+use holdfast_wire::convert::time;
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Code;
+
+/// The rates are averages over about this many seconds. The counters are copied once a second.
+pub(super) const SECONDS: usize = 10;
+/// The number of samples in an hour. One is taken every [`SECONDS`].
+const SAMPLES: usize = 3_600 / SECONDS;
+/// Durations are counted in buckets, four for each power of two. The first has everything below 64
+/// microseconds. The last begins above an hour, which is the longest that a unary call may take.
+const BUCKETS: usize = 1 + 4 * OCTAVES;
+const OCTAVES: usize = 27;
+/// The binary logarithm of the first bucket's end, microseconds.
+const FIRST: u32 = 6;
+
+/// The calls of all methods since the start.
+#[derive(Debug)]
+pub struct Load {
+    methods: Vec<Counters>,
+    /// Copies of the counters, oldest first.
+    copies: Mutex<VecDeque<Copied>>,
+    history: Mutex<History>,
+}
+
+#[derive(Debug)]
+struct History {
+    /// Oldest first.
+    samples: VecDeque<v1::LoadSample>,
+    /// When the last sample ended, and the reads and the writes until then.
+    before: (Instant, [Counts; 2]),
+}
+
+#[derive(Debug)]
+struct Counters {
+    failures: AtomicU64,
+    calls: [AtomicU64; BUCKETS],
+}
+
+#[derive(Debug)]
+struct Copied {
+    at: Instant,
+    methods: Vec<Counts>,
+}
+
+/// The calls of one method.
+#[derive(Debug, Clone)]
+struct Counts {
+    failures: u64,
+    calls: [u64; BUCKETS],
+}
+
+impl Load {
+    pub(crate) fn new() -> Self {
+        let counters = || Counters {
+            failures: AtomicU64::new(0),
+            calls: std::array::from_fn(|_| AtomicU64::new(0)),
+        };
+        let load = Load {
+            methods: methods::ALL.iter().map(|_| counters()).collect(),
+            copies: Mutex::default(),
+            history: Mutex::new(History {
+                samples: VecDeque::new(),
+                before: (Instant::now(), [Counts::NONE; 2]),
+            }),
+        };
+        load.copy();
+        load
+    }
+
+    /// Counts a call that has ended.
+    pub(crate) fn ended(&self, method: &Method, code: Code, took: Duration) {
+        let counters = &self.methods[method.number];
+        counters.calls[bucket(took)].fetch_add(1, Ordering::Relaxed);
+        if is_failure(code) {
+            counters.failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Copies the counters. To be called once a second.
+    pub fn copy(&self) {
+        let copied = Copied {
+            at: Instant::now(),
+            methods: self.methods.iter().map(Counters::read).collect(),
+        };
+        let mut copies = self.copies.lock();
+        copies.push_back(copied);
+        if copies.len() > SECONDS {
+            copies.pop_front();
+        }
+    }
+
+    /// Takes a sample for the history, if one is due. To be called once a second.
+    pub fn sample(&self, now: Millis, staleness: Option<Duration>) {
+        let mut history = self.history.lock();
+        let seconds = history.before.0.elapsed().as_secs_f64();
+        if seconds < SECONDS as f64 {
+            return;
+        }
+        let mut totals = [Counts::NONE; 2];
+        for (method, counters) in methods::ALL.iter().zip(&self.methods) {
+            if method.is_on_client_port() {
+                totals[usize::from(!method.reads())].add(&counters.read());
+            }
+        }
+        let [reads, writes] = [0, 1].map(|kind| totals[kind].since(&history.before.1[kind]));
+        if history.samples.len() == SAMPLES {
+            history.samples.pop_front();
+        }
+        history.samples.push_back(v1::LoadSample {
+            end_time: Some(time::timestamp(now)),
+            reads_per_second: reads.total() as f64 / seconds,
+            writes_per_second: writes.total() as f64 / seconds,
+            failures_per_second: (reads.failures + writes.failures) as f64 / seconds,
+            read_p99_duration: reads.p99().map(time::duration),
+            write_p99_duration: writes.p99().map(time::duration),
+            staleness: staleness.map(time::duration),
+        });
+        history.before = (Instant::now(), totals);
+    }
+
+    /// The samples of the last hour, oldest first.
+    pub fn history(&self) -> Vec<v1::LoadSample> {
+        self.history.lock().samples.iter().copied().collect()
+    }
+
+    /// The time since the oldest copy, and the methods that were called in it.
+    pub fn recent(&self) -> (Duration, Vec<v1::MethodLoad>) {
+        let copies = self.copies.lock();
+        let Some(oldest) = copies.front() else {
+            return (Duration::ZERO, Vec::new());
+        };
+        let window = oldest.at.elapsed();
+        let counted = methods::ALL.iter().zip(&self.methods).zip(&oldest.methods);
+        let mut recent: Vec<v1::MethodLoad> = counted
+            .filter_map(|((method, now), before)| now.read().since(before).message(method.name, window))
+            .collect();
+        recent.sort_by(|a, b| a.method.cmp(&b.method));
+        (window, recent)
+    }
+}
+
+impl Counters {
+    fn read(&self) -> Counts {
+        Counts {
+            failures: self.failures.load(Ordering::Relaxed),
+            calls: std::array::from_fn(|bucket| self.calls[bucket].load(Ordering::Relaxed)),
+        }
+    }
+}
+
+impl Counts {
+    const NONE: Counts = Counts {
+        failures: 0,
+        calls: [0; BUCKETS],
+    };
+
+    fn add(&mut self, other: &Counts) {
+        self.failures += other.failures;
+        self.calls
+            .iter_mut()
+            .zip(other.calls)
+            .for_each(|(sum, calls)| *sum += calls);
+    }
+
+    fn total(&self) -> u64 {
+        self.calls.iter().sum()
+    }
+
+    /// `None`: there were no calls.
+    fn p99(&self) -> Option<Duration> {
+        let calls = self.total();
+        (calls > 0).then(|| self.quantile(calls - calls / 100))
+    }
+
+    fn since(&self, before: &Counts) -> Counts {
+        Counts {
+            failures: self.failures - before.failures,
+            calls: std::array::from_fn(|bucket| self.calls[bucket] - before.calls[bucket]),
+        }
+    }
+
+    /// `None`: there were no calls.
+    fn message(&self, method: &str, window: Duration) -> Option<v1::MethodLoad> {
+        let calls = self.total();
+        let seconds = window.as_secs_f64();
+        if calls == 0 || seconds == 0.0 {
+            return None;
+        }
+        Some(v1::MethodLoad {
+            method: method.to_owned(),
+            calls_per_second: calls as f64 / seconds,
+            failures_per_second: self.failures as f64 / seconds,
+            median_duration: Some(time::duration(self.quantile(calls.div_ceil(2)))),
+            p99_duration: self.p99().map(time::duration),
+        })
+    }
+
+    /// The time within which this many of the calls ended, rounded up to the end of a bucket.
+    fn quantile(&self, calls: u64) -> Duration {
+        let mut counted = 0;
+        let found = self.calls.iter().position(|in_bucket| {
+            counted += in_bucket;
+            counted >= calls
+        });
+        end_of(found.unwrap_or(BUCKETS - 1))
+    }
+}
+
+/// Whether a call failed because of the cluster, not because of the request or the data.
+fn is_failure(code: Code) -> bool {
+    matches!(
+        code,
+        Code::Unavailable
+            | Code::ResourceExhausted
+            | Code::DeadlineExceeded
+            | Code::Internal
+            | Code::Unknown
+            | Code::DataLoss
+    )
+}
+
+/// The bucket that counts calls of this duration.
+fn bucket(took: Duration) -> usize {
+    let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    if micros < 1 << FIRST {
+        return 0;
+    }
+    let octave = micros.ilog2();
+    let quarter = (micros >> (octave - 2)) & 3;
+    let bucket = 1 + (octave - FIRST) as usize * 4 + quarter as usize;
+    bucket.min(BUCKETS - 1)
+}
+
+/// The end of a bucket.
+fn end_of(bucket: usize) -> Duration {
+    let Some(bucket) = bucket.checked_sub(1) else {
+        return Duration::from_micros(1 << FIRST);
+    };
+    let (octave, quarter) = (bucket / 4, bucket % 4);
+    Duration::from_micros((5 + quarter as u64) << (octave + FIRST as usize - 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_in_the_bucket_that_ends_after_it() {
+        for micros in [0, 63, 64, 79, 80, 1_000, 1_500_000, 3_600_000_000] {
+            let took = Duration::from_micros(micros);
+            let bucket = bucket(took);
+            assert!(end_of(bucket) > took, "{micros}");
+            assert!(bucket == 0 || end_of(bucket - 1) <= took, "{micros}");
+        }
+        assert_eq!(bucket(Duration::MAX), BUCKETS - 1);
+    }
+
+    #[tokio::test]
+    async fn rates_and_durations_are_those_of_the_last_seconds() {
+        let load = Load::new();
+        let took = Duration::from_millis(1);
+        load.ended(&methods::GET_ACCOUNT, Code::Ok, Duration::from_secs(5));
+        load.copy();
+        for _ in 1..SECONDS {
+            load.copy();
+        }
+        for _ in 0..98 {
+            load.ended(&methods::GET_ACCOUNT, Code::NotFound, took);
+        }
+        for _ in 0..2 {
+            load.ended(&methods::GET_ACCOUNT, Code::Unavailable, took * 100);
+        }
+        tokio::time::sleep(took).await;
+        let (window, recent) = load.recent();
+        let [method] = &recent[..] else {
+            panic!("one method was called: {recent:?}")
+        };
+        assert_eq!(method.method, "holdfast.v1.AccountService/GetAccount");
+        let per_second = 1.0 / window.as_secs_f64();
+        assert!((method.calls_per_second / per_second - 100.0).abs() < 1e-6);
+        assert!((method.failures_per_second / per_second - 2.0).abs() < 1e-6);
+        let millis = |duration: Option<prost_types::Duration>| {
+            let duration = duration.unwrap();
+            duration.seconds * 1_000 + i64::from(duration.nanos) / 1_000_000
+        };
+        assert_eq!(millis(method.median_duration), 1);
+        assert!((100..130).contains(&millis(method.p99_duration)));
+    }
+}

@@ -1,0 +1,178 @@
+//! The way of account mutations into the write path, on the leader.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use holdfast_accounts::{ImportAction, Lifecycle, Operation, Request, Versioned};
+use holdfast_api::methods;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::random::random;
+use holdfast_node_shard::collections;
+use holdfast_node_shard::{Shard, reads, realms, rules};
+use holdfast_node_write::{self as write, Answer, Done, Writer, feature_level, features, proposal};
+use holdfast_types::{AuditKind, Realm, RealmId, Rejection, Role, Secret};
+use holdfast_wire::convert::{accounts, mutations};
+use holdfast_wire::status::Reason;
+
+use crate::call::Call;
+use crate::{Calls, audit};
+
+/// The name of the realm, and the result of a mutation.
+type Changed = (RealmId, Done);
+
+/// The name of the realm, and a request that is ready for the write path.
+pub type Prepared = Result<(RealmId, Request), Failure>;
+
+/// Sends a well-formed mutation down the write path.
+///
+/// Rust compiles an `async fn` in the crate that polls it. The box keeps the write path out of the
+/// crate of the handlers.
+pub fn carry_out<'a>(
+    calls: &'a Calls,
+    mutation: mutations::Mutation,
+    call: &'a Call,
+    permit: Option<Arc<Permit>>,
+) -> BoxFuture<'a, Result<Changed, Failure>> {
+    Box::pin(async move {
+        proposal::leading(&calls.shard)?;
+        let realm = admit(&calls.writer, &mutation, call).await?;
+        let (name, request) = request_of(mutation, &realm.value, call)?;
+        let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
+        let actor = request.actor.actor.clone();
+        let done = write::run(&calls.writer, request, call.deadline, permit).await;
+        calls
+            .writers
+            .count(call.caller.as_str(), &actor, std::slice::from_ref(&done));
+        Ok(with_holds_audited(calls, call, is_undo, (name, done?)))
+    })
+}
+
+/// An account that comes back from a merge or an export may bring legal holds. The audit log has
+/// those, like the ones that are placed.
+fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Changed) -> Changed {
+    let (realm, done) = &changed;
+    let is_back = is_undo || done.action == Some(ImportAction::Created);
+    if is_back && !done.account.legal_holds.is_empty() {
+        let method = if is_undo {
+            &methods::UNDO_MERGE
+        } else {
+            &methods::IMPORT_ACCOUNTS
+        };
+        let account = accounts::account_name(realm, &done.account.id);
+        audit::effect(calls, AuditKind::Act, call, method.name, &account);
+    }
+    changed
+}
+
+/// The requests for many mutations, for [`carry_out_all`].
+pub async fn requests_of(
+    writer: &Writer,
+    mutations: Vec<Result<mutations::Mutation, Rejection>>,
+    call: &Call,
+) -> Result<Vec<Prepared>, Failure> {
+    proposal::leading(&writer.shard)?;
+    let mutations = mutations.into_iter();
+    let prepare = |mutation: Result<mutations::Mutation, Rejection>| async move {
+        let mutation = mutation?;
+        let realm = admit(writer, &mutation, call).await?;
+        request_of(mutation, &realm.value, call)
+    };
+    let requests: Vec<_> = mutations.map(|mutation| prepare(mutation).boxed()).collect();
+    Ok(join_all(requests).await)
+}
+
+/// Sends many requests down the write path. Returns an answer to each. They take effect in their
+/// order and in one log entry, unless an upgrade from release 0.1.0 is unfinished. They have none
+/// before their `turn` has come. It is boxed like [`carry_out`].
+pub fn carry_out_all<'a>(
+    calls: &'a Calls,
+    prepared: Vec<Prepared>,
+    call: &'a Call,
+    permit: Option<Arc<Permit>>,
+    turn: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Result<Vec<Result<Changed, Failure>>, Failure>> {
+    Box::pin(async move {
+        let mut requests = Vec::with_capacity(prepared.len());
+        let mut realms = Vec::with_capacity(prepared.len());
+        for prepared in prepared {
+            realms.push(prepared.map(|(realm, request)| {
+                requests.push(request);
+                realm
+            }));
+        }
+        let actor = requests
+            .last()
+            .map(|last| last.actor.actor.clone())
+            .unwrap_or_default();
+        let answers: Vec<Answer> = if requests.is_empty() {
+            Vec::new()
+        } else {
+            write::run_all(&calls.writer, requests, call.deadline, permit, turn).await?
+        };
+        calls.writers.count(call.caller.as_str(), &actor, &answers);
+        let mut answers = answers.into_iter();
+        let answered = realms.into_iter().map(|realm| {
+            let realm = realm?;
+            let answer = answers.next().expect("each request has an answer");
+            answer.map(|done| with_holds_audited(calls, call, false, (realm, done)))
+        });
+        Ok(answered.collect())
+    })
+}
+
+/// Checks that all members can read the rows of this mutation, and that its caller may use its
+/// collections. Returns the realm.
+async fn admit(
+    writer: &Writer,
+    mutation: &mutations::Mutation,
+    call: &Call,
+) -> Result<Arc<Versioned<Realm>>, Failure> {
+    let realm = realm_of(&writer.shard, mutation, call).await?;
+    feature_level::ensure(writer, features::of_operation(&mutation.operation), call.deadline).await?;
+    if let Some(transaction) = mutation.operation.transaction() {
+        collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
+    }
+    // A comparison has no effect from which rights could follow, but it tells of secrets.
+    if mutation.operation.moves() {
+        for role in [Role::Mover, Role::Login] {
+            rules::require(&writer.shard, &call.caller, Some(&realm.value.id), &[role])?;
+        }
+    }
+    Ok(realm)
+}
+
+/// The request for a mutation, and the name of its realm.
+fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> Prepared {
+    let name = mutation.realm.clone();
+    let mut request = mutation.into_request(realm, call.caller.clone());
+    call.complete(&mut request.actor);
+    if let Some(secrets) = request.operation.secrets_mut()
+        && !secrets.consents.decisions.is_empty()
+    {
+        secrets.key_seed = Some(Secret(random()?));
+    }
+    Ok((name, request))
+}
+
+/// The realm of a mutation, on the leader.
+async fn realm_of(
+    shard: &Shard,
+    mutation: &mutations::Mutation,
+    call: &Call,
+) -> Result<Arc<Versioned<Realm>>, Failure> {
+    let find = || match mutation.operation.erases() {
+        true => realms::even_if_deleted(shard, &shard.group.view(), &mutation.realm),
+        false => realms::by_name(shard, &shard.group.view(), &mutation.realm),
+    };
+    match find() {
+        // A leader that was deposed without noticing may not know the realm yet.
+        Err(failure) if matches!(failure.reason(), Reason::RealmNotFound | Reason::RealmDeleted) => {
+            // Boxed. Otherwise every mutation would reserve memory for this rare step.
+            Box::pin(reads::read_barrier(shard, call.deadline)).await?;
+            find()
+        }
+        found => found,
+    }
+}

@@ -1,0 +1,330 @@
+//! Where a mutation is carried out: here if this node leads the shard, otherwise on the leader, one
+//! hop away.
+//!
+//! The router hides elections. While there is no leader, it waits. It retries a mutation that
+//! certainly had no effect. It also retries one that may have had an effect, if the request id
+//! makes that harmless. It gives up if there is no leader for [`PATIENCE`], or shortly before the
+//! caller's deadline. Then it reports the true outcome: if one attempt may have had an effect, a
+//! later "no leader" does not hide that. A node that is not a member does not wait, because it will
+//! not hear of a new leader.
+//!
+//! Only [`route`] and [`Exchange`] know the types of a request. The rest is compiled once for all
+//! methods.
+
+use std::future::Future;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use holdfast_api::methods::Callers;
+use holdfast_markers::reached;
+use holdfast_metrics::handle;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::FORWARDED_TOTAL;
+use holdfast_node_base::stages::{self, Stage};
+use holdfast_node_shard::Shard;
+use holdfast_node_write::feature_level;
+use holdfast_types::{Feature, NodeId};
+use holdfast_wire::internal::ForwardRequest;
+use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
+
+use crate::call::Call;
+use crate::forwardable::{Exchange, Forwardable, Question};
+use crate::{Calls, access};
+
+/// How long the router waits for a leader before it reports that there is none. Longer than two
+/// elections.
+const PATIENCE: Duration = Duration::from_secs(8);
+/// The pause before the first retry. It doubles up to [`PAUSE_MAX`].
+const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(320);
+/// The time that must be left before the deadline for another attempt.
+const ATTEMPT_MIN: Duration = Duration::from_millis(10);
+
+/// A request that changes data, as the leader carries it out.
+///
+/// `Layer` is the state of the layer that carries it out. Requests are types of `holdfast-api`, so
+/// Rust lets another crate implement this trait only if it names a type of its own.
+pub trait Mutation<Layer>: Forwardable {
+    /// Whether the next leader continues what this one has begun, if the request is sent again.
+    const CONTINUES: bool = Self::REPEATABLE;
+
+    /// The feature without which the leader may run a release that ignores one of its fields.
+    fn feature(&self) -> Option<Feature> {
+        None
+    }
+
+    /// Carries it out on the leader. Any other node returns [`Reason::NotLeader`]. `permit` is
+    /// released when the work has ended, which may be after the caller stopped waiting.
+    fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+}
+
+/// What the caller is told after the last attempt. `unknown`: whether any attempt may have applied
+/// the mutation.
+fn final_failure(last: Failure, unknown: bool) -> Failure {
+    if unknown && !settles(last.reason()) && !last.may_have_applied() {
+        reached!("router.unknown-not-hidden");
+        Problem::outcome_unknown().into()
+    } else {
+        last
+    }
+}
+
+/// What the router needs to know of a kind of mutation.
+#[derive(Clone, Copy)]
+struct Rules {
+    callers: Callers,
+    is_repeatable: bool,
+    continues: bool,
+}
+
+/// A mutation without its types.
+trait Routed: Send {
+    fn feature(&self) -> Option<Feature>;
+    fn question(&mut self) -> &mut dyn Question;
+    /// Carries it out on this node, and keeps the response.
+    fn run<'a>(
+        &'a mut self,
+        calls: &'a Calls,
+        call: &'a Call,
+        permit: Option<Arc<Permit>>,
+    ) -> BoxFuture<'a, Result<(), Failure>>;
+}
+
+struct Typed<'m, Layer, M: Forwardable>(Exchange<'m, M>, PhantomData<fn(Layer)>);
+
+impl<Layer, M: Mutation<Layer>> Routed for Typed<'_, Layer, M> {
+    fn feature(&self) -> Option<Feature> {
+        self.0.request.feature()
+    }
+
+    fn question(&mut self) -> &mut dyn Question {
+        &mut self.0
+    }
+
+    fn run<'a>(
+        &'a mut self,
+        calls: &'a Calls,
+        call: &'a Call,
+        permit: Option<Arc<Permit>>,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.0.response = Some(self.0.request.clone().run(calls, call, permit).await?);
+            Ok(())
+        })
+    }
+}
+
+/// Has the leader carry out a mutation.
+pub async fn route<Layer, M: Mutation<Layer>>(
+    calls: &Calls,
+    message: &M,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<M::Response, Failure> {
+    let rules = Rules {
+        callers: M::CALLERS,
+        is_repeatable: M::REPEATABLE,
+        continues: M::CONTINUES,
+    };
+    let mut typed = Typed(Exchange::of(message), PhantomData);
+    until_settled(calls, &mut typed, rules, call, permit).await?;
+    Ok(typed
+        .0
+        .response
+        .expect("a mutation succeeds only with a response"))
+}
+
+/// Makes attempts until one succeeds, or no further one is safe or in time.
+async fn until_settled(
+    calls: &Calls,
+    mutation: &mut dyn Routed,
+    rules: Rules,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<(), Failure> {
+    let mut give_up = call.deadline.at_most(PATIENCE);
+    let mut leadership = calls.shard.group.leadership();
+    let mut pause = PAUSE;
+    let mut unknown = false;
+    loop {
+        let seen = *leadership.borrow_and_update();
+        if seen.leader.is_none() && !calls.shard.is_member() {
+            reached!("router.not-a-member");
+            return Err(not_a_member(unknown));
+        }
+        let attempt = match seen.leader {
+            // As the leader, this node knows the newest access rules. It may not have known them
+            // when it received the call.
+            _ if seen.is_me && seen.ready => match access::admit(&calls.shard, rules.callers, call).await {
+                Ok(()) => mutation.run(calls, call, permit.clone()).await,
+                Err(refusal) => Err(refusal),
+            },
+            _ if seen.is_me => Err(Failure::no_leader(
+                "this node has just been elected and is not ready yet",
+            )),
+            Some(leader) if leader != calls.node.id() => {
+                tokio::select! {
+                    biased;
+                    // Boxed. Otherwise the leader would reserve memory for it in each change.
+                    result = Box::pin(forward(&calls.shard, leader, mutation, call)) => result,
+                    // The leader may be frozen or cut off. Its successor can be asked if repeating
+                    // the mutation is safe.
+                    () = succeeded(&calls.shard, leader), if rules.is_repeatable => {
+                        reached!("router.successor-asked");
+                        Err(Problem::outcome_unknown().into())
+                    }
+                }
+            }
+            _ => Err(Failure::no_leader("no leader is known")),
+        };
+        let Err(failure) = attempt else { return Ok(()) };
+        unknown |= failure.may_have_applied();
+        let elsewhere = matches!(failure, Failure::There(_));
+        let again = match failure.reason() {
+            Reason::NotLeader | Reason::NoLeader | Reason::ClockSkew => {
+                if failure.may_have_applied() {
+                    // This leader has worked on the change, perhaps for minutes. The wait for the
+                    // next leader begins now.
+                    give_up = call.deadline.at_most(PATIENCE);
+                }
+                rules.continues || !unknown
+            }
+            // The leader is stopping, and will hand over.
+            Reason::NodeNotServing if elsewhere => rules.is_repeatable || !unknown,
+            Reason::OutcomeUnknown => rules.is_repeatable,
+            _ => false,
+        };
+        if !again || give_up.left() < pause + ATTEMPT_MIN {
+            return Err(final_failure(failure, unknown));
+        }
+        reached!("router.tried-again");
+        if unknown {
+            reached!("router.tried-again-unknown");
+        }
+        stages::enter(Stage::Leader);
+        tokio::select! {
+            biased;
+            _ = leadership.changed() => {}
+            () = tokio::time::sleep(pause) => pause = (pause * 2).min(PAUSE_MAX),
+        }
+    }
+}
+
+/// The failure on a node that will not hear of a leader. `unknown`: an earlier attempt may have had
+/// an effect.
+fn not_a_member(unknown: bool) -> Failure {
+    if unknown {
+        Problem::outcome_unknown().into()
+    } else {
+        Failure::not_a_member()
+    }
+}
+
+/// Waits until a node other than `leader` leads.
+async fn succeeded(shard: &Shard, leader: NodeId) {
+    let mut leadership = shard.group.leadership();
+    let ended = leadership
+        .wait_for(|now| now.leader.is_some_and(|now| now != leader))
+        .await
+        .is_err();
+    if ended {
+        // The group has stopped, which other code reports to the caller.
+        std::future::pending().await
+    }
+}
+
+/// Forwards a mutation to the leader.
+async fn forward(
+    shard: &Shard,
+    leader: NodeId,
+    mutation: &mut dyn Routed,
+    call: &Call,
+) -> Result<(), Failure> {
+    // An import may outlast its certificate, whose dates the leader does not know.
+    access::check_identity(shard, call)?;
+    if let Some(feature) = mutation.feature() {
+        Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
+    }
+    let answer = ask(shard, leader, mutation.question(), call)?;
+    reached!("router.forwarded");
+    let result = answer.await;
+    count_forwarded(result.as_ref().err());
+    result
+}
+
+fn count_forwarded(failure: Option<&Failure>) {
+    match failure {
+        None => handle!(counter FORWARDED_TOTAL, "outcome" => "OK").increment(1),
+        Some(failure) => {
+            let reason = holdfast_wire::status::reason_name(failure.reason());
+            metrics::counter!(FORWARDED_TOTAL, "outcome" => reason).increment(1);
+        }
+    }
+}
+
+fn unreadable(error: &prost::DecodeError, leader: NodeId, call: &Call) -> Failure {
+    let trace_id = &call.trace.trace_id;
+    tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
+    Problem::outcome_unknown().into()
+}
+
+/// Sends a request to the leader. Fails if the leader cannot be asked. Otherwise, the result waits
+/// for the answer, and gives it to `question`.
+pub fn ask<'a>(
+    shard: &Shard,
+    leader: NodeId,
+    question: &'a mut dyn Question,
+    call: &'a Call,
+) -> Result<BoxFuture<'a, Result<(), Failure>>, Failure> {
+    let address = shard.group.with_member(leader, |member| member.peer.clone());
+    let Some(address) = address else {
+        return Err(Failure::no_leader(format!(
+            "node {leader} leads, but its address is not known yet"
+        )));
+    };
+    let budget = call.deadline.for_hop();
+    if budget < ATTEMPT_MIN {
+        return Err(Problem::deadline(holdfast_wire::status::OutcomeView::NotApplied).into());
+    }
+    let span_id = stages::enter(Stage::Forward);
+    let mut client = shard.node.peers.client(&address)?;
+    let mut request = tonic::Request::new(ForwardRequest {
+        header: Some(shard.header(leader)),
+        method: question.name().to_owned(),
+        request: question.encoded().into(),
+        caller: call.caller.as_str().to_owned(),
+        caller_certificate: call.serial_number(),
+        deadline_ms: u32::try_from(budget.as_millis()).unwrap_or(u32::MAX),
+        trace_parent: call.trace.to_next_node(span_id),
+    });
+    request.set_timeout(budget);
+    Ok(Box::pin(async move {
+        match tokio::time::timeout(budget, client.forward(request)).await {
+            Err(_) => Err(Problem::outcome_unknown().into()),
+            Ok(Err(status)) => Err(said_by_leader(status)),
+            Ok(Ok(reply)) => question
+                .answered(reply.into_inner().response)
+                .map_err(|error| unreadable(&error, leader, call)),
+        }
+    }))
+}
+
+fn said_by_leader(status: tonic::Status) -> Failure {
+    match ErrorView::of(&status) {
+        Some(_) => Failure::There(Box::new(status)),
+        None if tonic::was_refused(&status) => {
+            reached!("router.leader-not-there");
+            Failure::no_leader("the last known leader does not respond")
+        }
+        // This is an error of the transport, so the request may have arrived.
+        None => Problem::outcome_unknown().into(),
+    }
+}

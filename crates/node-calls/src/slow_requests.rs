@@ -1,0 +1,193 @@
+//! The requests that took longer than `log.slow_request_ms`. Each is logged with the time that it
+//! spent in each stage, and the latest are kept for the console and `holdfast top`. There is no
+//! personal data in either.
+//!
+//! In an outage, all requests may be slow. So the number of lines per second is limited, and one
+//! more line says how many requests are missing in the log.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_api::methods;
+use holdfast_node_base::stages::{Stage, Timeline};
+use holdfast_types::Millis;
+use holdfast_wire::convert::time;
+use holdfast_wire::status::code_name;
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+use tonic::Code;
+
+/// How many requests are kept.
+const KEPT: usize = 50;
+/// Maximum number of requests that are logged per second.
+const LINES_PER_SECOND: u64 = 10;
+
+/// The log of slow requests.
+#[derive(Debug)]
+pub struct SlowRequests {
+    /// Requests that take at least this long are slow. `None`: none is.
+    limit: Option<Duration>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Newest first.
+    latest: VecDeque<v1::RequestTiming>,
+    /// Slow requests since the last second began.
+    in_this_second: u64,
+}
+
+/// A request that has ended.
+pub(crate) struct Ended<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) trace_id: &'a str,
+    pub(crate) code: Code,
+    pub(crate) duration: Duration,
+    /// Another node had forwarded it to this one.
+    pub(crate) forwarded: bool,
+}
+
+impl SlowRequests {
+    /// `limit_ms`: the setting `log.slow_request_ms`.
+    pub(crate) fn new(limit_ms: u64) -> Self {
+        SlowRequests {
+            limit: (limit_ms > 0).then(|| Duration::from_millis(limit_ms)),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Logs and keeps a request if it was slow. Returns whether it was.
+    pub(crate) fn ended(
+        &self,
+        now: impl FnOnce() -> Millis,
+        request: &Ended<'_>,
+        timeline: &Timeline,
+    ) -> bool {
+        if self.limit.is_none_or(|limit| request.duration < limit) || !should_be_quick(request.method) {
+            return false;
+        }
+        let spent = timeline.spent();
+        let logged = {
+            let mut state = self.state.lock();
+            state.latest.truncate(KEPT - 1);
+            state.latest.push_front(message(now(), request, &spent));
+            state.in_this_second += 1;
+            state.in_this_second <= LINES_PER_SECOND
+        };
+        if logged {
+            log(request, &spent);
+        }
+        true
+    }
+
+    /// Begins another second, and logs how many requests were not logged in the last one.
+    pub fn next_second(&self) {
+        let ended = {
+            let mut state = self.state.lock();
+            std::mem::take(&mut state.in_this_second)
+        };
+        if let Some(unlogged @ 1..) = ended.checked_sub(LINES_PER_SECOND) {
+            tracing::warn!(unlogged, "more requests were slow than are logged per second");
+        }
+    }
+
+    /// The latest slow requests, newest first.
+    pub fn latest(&self) -> Vec<v1::RequestTiming> {
+        let state = self.state.lock();
+        state.latest.iter().cloned().collect()
+    }
+}
+
+/// Whether the calls of this method should be answered soon. Parts of imports are not methods.
+fn should_be_quick(name: &str) -> bool {
+    let mut methods = methods::ALL.iter();
+    methods.any(|method| method.name == name && method.is_quick())
+}
+
+fn message(now: Millis, request: &Ended<'_>, spent: &[Duration]) -> v1::RequestTiming {
+    let stages = Stage::ALL.into_iter().zip(spent);
+    v1::RequestTiming {
+        end_time: Some(time::timestamp(now)),
+        method: request.method.to_owned(),
+        code: code_name(request.code).to_owned(),
+        trace_id: request.trace_id.to_owned(),
+        duration: Some(time::duration(request.duration)),
+        forwarded: request.forwarded,
+        stages: stages
+            .filter(|(_, duration)| !duration.is_zero())
+            .map(|(stage, duration)| v1::RequestStage {
+                stage: stage.name().to_owned(),
+                duration: Some(time::duration(*duration)),
+            })
+            .collect(),
+    }
+}
+
+/// Stages of less than a millisecond are left out.
+fn log(request: &Ended<'_>, spent: &[Duration]) {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let of = |stage: Stage| Some(millis(spent[stage as usize])).filter(|ms| *ms > 0);
+    tracing::warn!(
+        method = request.method,
+        trace_id = request.trace_id,
+        code = code_name(request.code),
+        forwarded = request.forwarded,
+        duration_ms = millis(request.duration),
+        prepare_ms = of(Stage::Prepare),
+        leader_ms = of(Stage::Leader),
+        forward_ms = of(Stage::Forward),
+        latch_ms = of(Stage::Latch),
+        evaluate_ms = of(Stage::Evaluate),
+        commit_ms = of(Stage::Commit),
+        confirm_ms = of(Stage::Confirm),
+        token_ms = of(Stage::Token),
+        read_ms = of(Stage::Read),
+        "a request was slow"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(duration_ms: u64) -> Ended<'static> {
+        Ended {
+            method: "holdfast.v1.AccountService/GetAccount",
+            trace_id: "4bf92f3577b34da6a3ce929d0e0e4736",
+            code: Code::Ok,
+            duration: Duration::from_millis(duration_ms),
+            forwarded: false,
+        }
+    }
+
+    #[test]
+    fn only_slow_requests_are_kept_and_the_newest_come_first() {
+        let slow = SlowRequests::new(100);
+        let timeline = Timeline::begin();
+        assert!(!slow.ended(|| Millis(1), &request(99), &timeline));
+        let stream = Ended {
+            method: "holdfast.v1.AccountService/ExportAccounts",
+            ..request(60_000)
+        };
+        assert!(!slow.ended(|| Millis(1), &stream, &timeline));
+        for at in 1..=60 {
+            assert!(slow.ended(|| Millis(at * 1_000), &request(100), &timeline));
+        }
+        let latest = slow.latest();
+        let seconds = |timing: &v1::RequestTiming| timing.end_time.unwrap().seconds;
+        assert_eq!(
+            (latest.len(), seconds(&latest[0]), seconds(&latest[49])),
+            (50, 60, 11)
+        );
+        slow.next_second();
+        assert_eq!(slow.state.lock().in_this_second, 0);
+    }
+
+    #[test]
+    fn with_a_limit_of_zero_no_request_is_slow() {
+        let slow = SlowRequests::new(0);
+        assert!(!slow.ended(|| Millis(1), &request(60_000), &Timeline::begin()));
+        assert!(slow.latest().is_empty());
+    }
+}

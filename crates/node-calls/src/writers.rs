@@ -1,0 +1,142 @@
+//! Counts the writes of each caller, so that an operator finds a job that has run away.
+//!
+//! Only the leader sees each item of a batch or an import, so it counts. These are no metrics,
+//! because a caller without a certificate chooses its name, and so there may be any number of them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use holdfast_types::Millis;
+use holdfast_wire::convert::time;
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+
+use super::load::SECONDS;
+
+/// With this many callers, a new one replaces the one that has been idle longest.
+const CALLERS_MAX: usize = 100;
+/// A caller is forgotten this long after its last write.
+const KEPT_MS: u64 = 3_600_000;
+/// The number of actors that are kept for each caller.
+const ACTORS_MAX: usize = 3;
+
+/// The callers that have written lately, and the time at which the current second began.
+pub struct Writers(Mutex<(BTreeMap<String, Counts>, Millis)>);
+
+struct Counts {
+    /// The successful and the other writes of each recent second, newest first.
+    seconds: VecDeque<(usize, usize)>,
+    writes: u64,
+    first: Millis,
+    last: Millis,
+    last_success: Option<Millis>,
+    /// Newest first.
+    actors: VecDeque<String>,
+}
+
+impl Writers {
+    pub(crate) fn new(now: Millis) -> Self {
+        Writers(Mutex::new((BTreeMap::new(), now)))
+    }
+
+    /// Counts the writes that had these answers. `actor` may be empty.
+    pub(crate) fn count<T, E>(&self, caller: &str, actor: &str, answers: &[Result<T, E>]) {
+        let done = answers.iter().filter(|answer| answer.is_ok()).count();
+        let (callers, now) = &mut *self.0.lock();
+        let counts = match callers.get_mut(caller) {
+            Some(counts) => counts,
+            None => {
+                if callers.len() >= CALLERS_MAX
+                    && let Some((idle, _)) = callers.iter().min_by_key(|(_, one)| (one.last, one.writes))
+                {
+                    callers.remove(&idle.clone());
+                }
+                callers.entry(caller.to_owned()).or_insert(Counts {
+                    seconds: [(0, 0)].into(),
+                    writes: 0,
+                    first: *now,
+                    last: *now,
+                    last_success: None,
+                    actors: VecDeque::new(),
+                })
+            }
+        };
+        counts.seconds[0].0 += done;
+        counts.seconds[0].1 += answers.len() - done;
+        counts.writes += done as u64;
+        counts.last = *now;
+        if done > 0 {
+            counts.last_success = Some(*now);
+        }
+        if !actor.is_empty() && counts.actors.front().is_none_or(|last| last != actor) {
+            counts.actors.retain(|other| other != actor);
+            counts.actors.push_front(actor.to_owned());
+            counts.actors.truncate(ACTORS_MAX);
+        }
+    }
+
+    /// To be called once a second, when the counters of the load are copied.
+    pub fn next_second(&self, now: Millis) {
+        let (callers, began) = &mut *self.0.lock();
+        *began = now;
+        callers.retain(|_, counts| {
+            counts.seconds.push_front((0, 0));
+            counts.seconds.truncate(SECONDS);
+            counts.last.plus(KEPT_MS) > now
+        });
+    }
+
+    /// The callers, with their rates in the load's `window`.
+    pub fn recent(&self, window: Duration) -> Vec<v1::CallerLoad> {
+        let rate = |count: usize| count as f64 / window.as_secs_f64().max(1.0);
+        let message = |(caller, counts): (&String, &Counts)| v1::CallerLoad {
+            caller: caller.clone(),
+            writes_per_second: rate(counts.seconds.iter().map(|one| one.0).sum()),
+            refusals_per_second: rate(counts.seconds.iter().map(|one| one.1).sum()),
+            writes: counts.writes,
+            first_time: Some(time::timestamp(counts.first)),
+            last_time: Some(time::timestamp(counts.last)),
+            last_success_time: counts.last_success.map(time::timestamp),
+            actors: counts.actors.iter().cloned().collect(),
+        };
+        self.0.lock().0.iter().map(message).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_writes_do_not_look_like_a_failed_stop() {
+        let writers = Writers::new(Millis(1_000));
+        for actor in ["a", "b", "c", "b"] {
+            writers.count("job", actor, &[Ok::<(), ()>(())]);
+        }
+        writers.next_second(Millis(9_000));
+        writers.count("job", "d", &[Err::<(), ()>(())]);
+        let job = writers.recent(Duration::ZERO).remove(0);
+        let seconds = [job.last_success_time, job.last_time].map(|time| time.unwrap().seconds);
+        assert_eq!((seconds, job.actors.join(" ")), ([1, 9], "d b c".into()));
+    }
+
+    #[test]
+    fn many_names_do_not_displace_a_busy_caller_and_all_are_forgotten() {
+        let writers = Writers::new(Millis(0));
+        let recent = || writers.recent(Duration::from_secs(2));
+        writers.count("job", "", &[Ok(()), Ok(()), Err(())]);
+        for name in 0..1_000 {
+            writers.count(&format!("other-{name}"), "", &[Ok::<(), ()>(())]);
+        }
+        assert_eq!(recent().len(), CALLERS_MAX);
+        let job = || {
+            let job = recent().remove(0);
+            (job.writes, job.writes_per_second, job.refusals_per_second)
+        };
+        assert_eq!(job(), (2, 1.0, 0.5));
+        (0..SECONDS).for_each(|_| writers.next_second(Millis(1)));
+        assert_eq!(job(), (2, 0.0, 0.0));
+        writers.next_second(Millis(KEPT_MS));
+        assert_eq!(recent(), []);
+    }
+}

@@ -1,0 +1,308 @@
+//! Scheduled backups, if the configuration has `[backup]`.
+//!
+//! Nodes do not agree on who makes them. Each looks at the archive of the log regularly, and
+//! continues it if it is the first in turn, or if those before it make no progress (`archiver`). If
+//! two nodes archive the same entries, this costs a little time and nothing else. The node that
+//! archives the log also makes the full backups (`full`) when they are due (`due`). A node
+//! continues its own backup after an interruption (`copy`).
+//!
+//! Both read the key file again for everything that they write, so the key can be replaced while
+//! the node runs. A full backup then follows, so that the new key alone restores the newest state.
+
+mod archiver;
+mod copy;
+mod due;
+mod full;
+mod record;
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_backup::{BackupError, Key, Place, Workers, time_text};
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::budget::Priority;
+use holdfast_node_base::metric_definitions::{
+    BACKUP_INTERVAL_SECONDS, BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS,
+};
+use holdfast_node_calls::Calls;
+use holdfast_node_config::{BackupSection, Config};
+use holdfast_node_shard::Shard;
+use holdfast_node_shard::node::Node;
+use holdfast_node_streams::Streams;
+use holdfast_storage::engine::EngineError;
+use holdfast_types::Millis;
+use holdfast_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
+
+pub use self::archiver::archive_log;
+pub use self::full::make_full_backups;
+pub use self::record::backup_message;
+
+/// Maximum number of remembered digests. There is one per second.
+const DIGESTS_MAX: usize = 100_000;
+/// The alarm is raised if the newest archived entry is older than this, milliseconds, and also
+/// older than [`LATE_INTERVALS`].
+const LATE_MS: u64 = 300_000;
+/// The other limit of the same alarm, in intervals of the archive (`log_interval_seconds`).
+const LATE_INTERVALS: u64 = 5;
+
+/// What this node knows about the backups of its cluster.
+pub struct Backups {
+    node: Arc<Node>,
+    shard: Arc<Shard>,
+    calls: Arc<Calls>,
+    streams: Arc<Streams>,
+    archive: Archive,
+}
+
+impl Backups {
+    pub fn new(streams: &Arc<Streams>) -> Self {
+        Backups {
+            node: streams.node.clone(),
+            shard: streams.shard.clone(),
+            calls: streams.calls.clone(),
+            streams: streams.clone(),
+            archive: Archive::default(),
+        }
+    }
+
+    /// The last moment that the archived log reaches, as far as this node knows.
+    pub fn archived_until(&self) -> Option<Millis> {
+        self.archive.lock().archived_until
+    }
+}
+
+/// How far the backups have come, and what keeps them from going on.
+#[derive(Debug, Default)]
+struct Archive(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The digest of the state after some log entries that are not archived yet.
+    digests: VecDeque<(u64, [u8; 16])>,
+    /// Whether this node archives the log.
+    is_archiver: bool,
+    /// The time of the newest archived entry.
+    archived_until: Option<Millis>,
+    /// Why this node could not look at the archive or continue it the last time.
+    log_problem: Option<Problem>,
+    /// Why this node could not make a full backup the last time.
+    full_problem: Option<String>,
+    /// Why expired backups are still there.
+    deletion_problem: Option<String>,
+}
+
+/// Why a backup was not made.
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    #[error("the log or the state cannot be read: {0}")]
+    Unreadable(#[from] io::Error),
+    #[error("the node has no state yet")]
+    NoState,
+    #[error(transparent)]
+    ViewLost(EngineError),
+    /// Only a simulation interrupts a backup without a cause.
+    #[error("the backup was interrupted, and is continued")]
+    Interrupted,
+    #[error("entry {0} is no longer in this node's log, and no other node has archived it yet")]
+    Purged(u64),
+    #[error(
+        "at entry {0}, the archive has another history than this cluster, so nothing is archived. The cluster was \
+         founded again, or its data was put back from copies. Delete no backup. If the archive has the right history, \
+         stop the nodes and restore it. Otherwise set backup.place to another place on all nodes"
+    )]
+    OtherHistory(u64),
+    #[error(
+        "the archive is encrypted, but this node has no backup.key_file, so it takes no part in backups; set it, or \
+         set backup.place to another place on all nodes"
+    )]
+    NoKey,
+}
+
+impl Problem {
+    /// Whether it does not pass by itself.
+    fn needs_operator(&self) -> bool {
+        matches!(
+            self,
+            Problem::NoKey
+                | Problem::OtherHistory(_)
+                | Problem::Backup(
+                    BackupError::Key(_) | BackupError::OtherFounding { .. } | BackupError::OfOriginal { .. }
+                )
+        )
+    }
+}
+
+/// The key that is in the key file now.
+pub(super) fn present_key(section: &BackupSection) -> Result<Option<Key>, BackupError> {
+    section.key_file.as_deref().map(read_key).transpose()
+}
+
+/// The key in a file.
+pub(super) fn read_key(path: &std::path::Path) -> Result<Key, BackupError> {
+    let failed = |why: String| BackupError::Key(format!("{}: {why}", path.display()));
+    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    Key::parse(&text).map_err(|error| failed(error.to_string()))
+}
+
+/// The time between two full backups. If only the first one is wanted, it is a hundred years.
+fn full_interval(section: &BackupSection) -> Duration {
+    match section.full_interval_hours {
+        0 => Duration::from_secs(100 * 365 * 86_400),
+        hours => Duration::from_secs(hours * 3_600),
+    }
+}
+
+/// Opens the configured folder or bucket, as soon as that is possible. Its files are compressed and
+/// encrypted on the threads for streams, with this priority.
+async fn open_place(backups: &Backups, section: &BackupSection, priority: Priority) -> Place {
+    let streams = backups.streams.clone();
+    let workers = Workers::new(move |work| {
+        let streams = streams.clone();
+        async move { streams.node.budget.run(priority, (), |()| work()).await.1 }
+    });
+    loop {
+        match Place::open(&section.place) {
+            Ok(place) => return place.with_workers(workers),
+            Err(error) => backups.archive.note_log_problem(Some(error.into())),
+        }
+        tokio::time::sleep(Duration::from_secs(section.log_interval_seconds)).await;
+    }
+}
+
+/// Why the configured backups would fail, as far as that can be seen without a connection. The node
+/// starts nevertheless, and tries again.
+pub fn backup_warning(config: &Config) -> Option<String> {
+    let section = config.backup.as_ref()?;
+    let error = present_key(section)
+        .and_then(|_| Place::open(&section.place))
+        .err()?;
+    Some(format!("[backup]: {error}"))
+}
+
+impl Archive {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock()
+    }
+
+    /// Notes how the last look at the archive ended. The log shows when trouble begins.
+    fn note_log_problem(&self, problem: Option<Problem>) {
+        let mut state = self.lock();
+        // `Purged` is usual for a while after a snapshot.
+        if let (None, Some(problem @ (Problem::Backup(_) | Problem::NoKey))) = (&state.log_problem, &problem)
+        {
+            tracing::warn!(%problem, "this node cannot archive the log, and keeps trying");
+        }
+        state.log_problem = problem;
+    }
+
+    /// Remembers the digest of the state after the entry at `index`.
+    fn note_digest(&self, index: u64, digest: [u8; 16]) {
+        let mut state = self.lock();
+        let digests = &mut state.digests;
+        if digests.back().is_none_or(|(last, _)| *last < index) {
+            digests.push_back((index, digest));
+        }
+        if digests.len() > DIGESTS_MAX {
+            digests.pop_front();
+        }
+    }
+
+    /// The last known digest after one of the entries from `first` to `last`, and its entry.
+    fn last_digest(&self, first: u64, last: u64) -> Option<(u64, [u8; 16])> {
+        let state = self.lock();
+        let digests = &state.digests;
+        let later = digests.partition_point(|(index, _)| *index <= last);
+        let found = digests.get(later.checked_sub(1)?)?;
+        (found.0 >= first).then_some(*found)
+    }
+
+    /// Notes how far the log is archived, and forgets the digests up to there.
+    fn note_archived(&self, index: u64, time: Millis, is_archiver: bool) {
+        let mut state = self.lock();
+        state.digests.retain(|(noted, _)| *noted > index);
+        state.archived_until = Some(time);
+        state.is_archiver = is_archiver;
+    }
+}
+
+/// Remembers the digest of the present state, and keeps the gauges up to date. Called every second.
+pub fn record(backups: &Backups) {
+    let running = backups.streams.running_backups.longest(backups.node.clock.now());
+    metrics::gauge!(BACKUP_RUNNING_SECONDS).set(running.as_secs_f64());
+    let Some(section) = &backups.node.config.backup else {
+        return;
+    };
+    metrics::gauge!(BACKUP_INTERVAL_SECONDS).set(full_interval(section).as_secs_f64());
+    let (index, state) = backups.shard.group.applied();
+    backups.archive.note_digest(index, state.digest);
+    let until = backups.archive.lock().archived_until;
+    let age_ms = until.map(|until| backups.shard.wall().0.saturating_sub(until.0));
+    let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
+        Duration::from_millis(age_ms).as_secs_f64()
+    });
+    metrics::gauge!(LOG_ARCHIVE_AGE_SECONDS).set(age_s);
+}
+
+/// The alarm about backups.
+pub fn condition(backups: &Backups) -> Option<Condition> {
+    let section = backups.node.config.backup.as_ref()?;
+    let state = backups.archive.lock();
+    let limit_ms = LATE_MS.max(section.log_interval_seconds * 1_000 * LATE_INTERVALS);
+    let since = state
+        .archived_until
+        .max(Some(backups.node.started_wall))
+        .unwrap_or_default();
+    let mut found = Vec::new();
+    if since.plus(limit_ms) < backups.shard.wall() {
+        let until = state.archived_until.map(time_text);
+        let until = until.map_or("nothing of the log is archived".into(), |until| {
+            format!("the log is archived only until {until}")
+        });
+        let why = state.log_problem.as_ref();
+        let why = why.map_or("no node continues the archive".into(), Problem::to_string);
+        found.push(format!("{until}: {why}"));
+    } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
+        // Other nodes may hide this until it is this node's turn.
+        found.push(why.to_string());
+    }
+    if let Some(why) = &state.full_problem {
+        found.push(format!("the last full backup failed: {why}"));
+    }
+    if let Some(why) = &state.deletion_problem {
+        found.push(format!(
+            "expired backups are still there, with the accounts that were purged since (if something else deletes \
+             them, set backup.keep_days = 0): {why}"
+        ));
+    }
+    (!found.is_empty()).then(|| Condition {
+        kind: v1::AlarmKind::BackupFails,
+        member: None,
+        what: found.join("; "),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_digest_within_a_file_is_found() {
+        let backups = Archive::default();
+        for index in [3, 3, 7, 12] {
+            backups.note_digest(index, [index as u8; 16]);
+        }
+        let found = |first, last| backups.last_digest(first, last).map(|(index, _)| index);
+        assert_eq!(found(1, 2), None);
+        assert_eq!(found(1, 9), Some(7));
+        assert_eq!(found(8, 11), None);
+        assert_eq!(found(12, 40), Some(12));
+        backups.note_archived(7, Millis(1), true);
+        assert_eq!(found(1, 9), None);
+        assert_eq!(found(1, 12), Some(12));
+    }
+}

@@ -1,0 +1,318 @@
+//! Copies committed log entries to the backup place. [`super`] explains which node does this.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_backup::{BackupError, Format, Keys, LogArchive, LogContent, LogFile, Pace, Place};
+use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
+use holdfast_markers::{crash_point, unlucky};
+use holdfast_node_base::budget::Priority;
+use holdfast_node_config::BackupSection;
+use holdfast_storage::schema::ledger;
+use holdfast_types::NodeId;
+use tokio::time::Instant;
+
+use super::{Problem, open_place, present_key};
+use crate::TICK;
+use crate::backups::Backups;
+
+/// A file ends once it has this many bytes, before compression.
+const FILE_BYTES: usize = 32 << 20;
+/// If this node's log lacks the next entry, it looks this many times whether another node has
+/// archived the entry. Then it leaves a gap in the archive.
+const LOOKS_BEFORE_A_GAP: u32 = 10;
+/// How long this node waits to catch up, if the archive is ahead of it.
+const CATCH_UP: Duration = Duration::from_secs(2);
+/// How long the archive of a new cluster waits for its ledger.
+const FIRST_LEDGER: Duration = Duration::from_secs(5);
+
+/// Archives the log when it is this node's turn.
+pub async fn archive_log(backups: Arc<Backups>) {
+    let Some(section) = &backups.node.config.backup else {
+        return;
+    };
+    let pause = Duration::from_secs(section.log_interval_seconds);
+    // Each look continues where the last one has failed. With a lower priority, the archive would
+    // fall behind on a busy node.
+    let place = open_place(&backups, section, Priority::Normal).await.briefly();
+    let cluster = backups.node.cluster_id().to_string();
+    let mut archiver = Archiver {
+        backups: &backups,
+        section,
+        log: backups.shard.group.applied_log(),
+        archive: LogArchive::new(&place, &cluster),
+        place,
+        is_same_history: false,
+        end: None,
+        is_mine: false,
+        quiet_looks: 0,
+    };
+    loop {
+        let looked = archiver.look().await;
+        backups.archive.note_log_problem(looked.err());
+        tokio::time::sleep(pause).await;
+    }
+}
+
+struct Archiver<'c> {
+    backups: &'c Backups,
+    section: &'c BackupSection,
+    log: AppliedLog,
+    archive: LogArchive,
+    place: Place,
+    /// Whether the archive was compared with this node's log. Once is enough, because a node gets
+    /// another history only at a start.
+    is_same_history: bool,
+    /// The file with the newest archived entry.
+    end: Option<LogFile>,
+    /// Whether this node has written that file.
+    is_mine: bool,
+    /// How many times in a row this node found that no other node had continued the archive.
+    quiet_looks: u32,
+}
+
+impl Archiver<'_> {
+    /// Lets the leader begin the ledger first, because a restore takes a reservation without a
+    /// ledger for a lost one.
+    async fn await_ledger(&self) {
+        let (shard, began) = (&self.backups.shard, Instant::now());
+        let is_awaited = || {
+            shard
+                .look(ledger::stages)
+                .is_ok_and(|stages| !stages.value.is_kept)
+        };
+        while is_awaited() && began.elapsed() < FIRST_LEDGER {
+            tokio::time::sleep(TICK / 10).await;
+        }
+    }
+
+    /// Looks how far the log is archived, and continues the archive if it is this node's turn.
+    async fn look(&mut self) -> Result<(), Problem> {
+        if unlucky!("backup.place-out-of-reach") {
+            return Ok(());
+        }
+        if self.backups.shard.group.founding().is_none() {
+            return Ok(());
+        }
+        let is_reserved = self.backups.shard.check_place(&self.place).await?;
+        if !is_reserved {
+            // Another folder may have been mounted there.
+            (self.is_same_history, self.end, self.is_mine) = (false, None, false);
+        }
+        let applied = self.backups.shard.group.applied_index();
+        let end = self.archive.newest(self.end.as_ref(), applied).await?;
+        if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
+            && !self.compare(end, is_reserved).await?
+        {
+            return Ok(());
+        }
+        self.is_same_history = true;
+        if !is_reserved {
+            self.await_ledger().await;
+            self.backups.shard.reserve_place(&self.place).await?;
+        }
+        if end == self.end {
+            self.quiet_looks = self.quiet_looks.saturating_add(1);
+        } else {
+            self.end = end;
+            self.is_mine = false;
+            self.quiet_looks = 0;
+        }
+        self.note_end();
+        self.check_key().await?;
+        let patience = patience(&self.backups.shard.group.status(), self.is_mine);
+        if patience.is_none_or(|looks| self.quiet_looks < looks) {
+            return Ok(());
+        }
+        self.continue_archive().await
+    }
+
+    /// Checks that the last archived entry is the one in this node's log. Terms do not prove that:
+    /// another history has the same ones. `false`: this node cannot tell yet.
+    async fn compare(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
+        let group = &self.backups.shard.group;
+        if group.applied_index() < end.last {
+            if group.read_barrier(Instant::now() + CATCH_UP).await.is_err() {
+                return Ok(false);
+            }
+            // Only committed entries are archived, and this node now has all of those.
+            if group.applied_index() < end.last {
+                return Err(Problem::OtherHistory(end.last));
+            }
+        }
+        let Some(own) = self.log.read(end.last, 1).await? else {
+            return Ok(false);
+        };
+        // Without the entries, only the time shows an archive of an earlier founding.
+        let is_earlier = group
+            .founding()
+            .is_some_and(|founding| (1..founding.time.0).contains(&end.time.0));
+        let by_time = match is_earlier && !is_reserved {
+            true => Err(Problem::OtherHistory(end.last)),
+            false => Ok(true),
+        };
+        // The entry is purged, or it is the first one, which each founder writes for itself.
+        if own.first() > end.last || end.last == 0 {
+            return by_time;
+        }
+        let keys = Keys {
+            keys: Vec::from_iter(present_key(self.section)?),
+            allow_unencrypted: true,
+        };
+        match self.archive.read(end.clone(), &keys).await {
+            Ok(archived) if archived.entries.last() == own.stored().next().as_ref() => Ok(true),
+            Ok(_) => Err(Problem::OtherHistory(end.last)),
+            // A former key or a damaged file must not end all further backups.
+            Err(error)
+                if matches!(error, BackupError::Key(_) | BackupError::DamagedLog { .. })
+                    || error.is_of_one_backup() =>
+            {
+                tracing::warn!(%error, "the end of the archive is compared with the log only by its term and time");
+                by_time
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Checks that this node could continue the archive, also if it is not its turn.
+    async fn check_key(&self) -> Result<(), Problem> {
+        let has_key = present_key(self.section)?.is_some();
+        let Some(end) = self.end.as_ref().filter(|_| !has_key && !self.is_mine) else {
+            return Ok(());
+        };
+        match self.archive.encryption(end).await {
+            Ok(Some(_)) => Err(Problem::NoKey),
+            // The file is deleted once a full backup has its entries.
+            Ok(None) | Err(BackupError::DamagedLog { .. }) => Ok(()),
+            Err(error) if error.is_of_one_backup() => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn note_end(&self) {
+        if let Some(end) = &self.end {
+            self.log.set_archived(end.last);
+            self.backups
+                .archive
+                .note_archived(end.last, end.time, self.is_mine);
+        }
+    }
+
+    /// Archives what this node has applied since the end of the archive.
+    async fn continue_archive(&mut self) -> Result<(), Problem> {
+        let mut pace = Pace::new(self.section.rate_mb_max as f64);
+        while !self.backups.node.fatal.has_failed() {
+            let next = self.end.as_ref().map_or(0, |end| end.last + 1);
+            let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {
+                break;
+            };
+            self.check(&part, next)?;
+            // A restore finds an entry that sets the clock by its file, which has no other.
+            let clock_setting = part.clock_setting();
+            if let Some(index) = clock_setting {
+                part.end_at(index.saturating_sub(1).max(part.first()));
+            }
+            let has_more = part.bytes() >= FILE_BYTES || clock_setting.is_some();
+            let digest = self.backups.archive.last_digest(part.first(), part.last().index);
+            match digest {
+                // The file ends at the last entry whose digest is known. A restore compares the
+                // restored state with that digest.
+                Some((index, _)) => part.end_at(index),
+                // Digests are noted every second. So a full file without one has only entries from
+                // before this node started.
+                None if has_more => {}
+                None => break,
+            }
+            self.store(&part, digest.map(|(_, digest)| digest)).await?;
+            crash_point!("backup.log-stored").await;
+            self.note_end();
+            pace.copied(part.bytes()).await;
+            if !has_more {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that these entries continue the archive, whose next entry is `next`.
+    fn check(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
+        let Some(end) = &self.end else { return Ok(()) };
+        if part.first() > next {
+            if self.quiet_looks < LOOKS_BEFORE_A_GAP {
+                return Err(Problem::Purged(next));
+            }
+            tracing::error!(
+                first = next,
+                last = part.first() - 1,
+                "these log entries cannot be archived, because no node has them any more; a full backup follows"
+            );
+        } else if part.previous_term() != end.last_term {
+            return Err(Problem::OtherHistory(end.last));
+        }
+        Ok(())
+    }
+
+    async fn store(&mut self, part: &LogPart, state_digest: Option<[u8; 16]>) -> Result<(), Problem> {
+        let last = part.last();
+        let time = part.time().or(self.end.as_ref().map(|end| end.time));
+        let file = LogFile {
+            first: part.first(),
+            last: last.index,
+            last_term: last.term,
+            time: time.unwrap_or_default(),
+        };
+        let content = LogContent {
+            previous_term: part.previous_term(),
+            state_digest,
+            entries: part.stored().collect(),
+        };
+        let key = present_key(self.section)?;
+        let format = Format::at_level(self.backups.shard.group.state().feature_level);
+        self.archive.write(&file, &content, format, key.as_ref()).await?;
+        self.end = Some(file);
+        self.is_mine = true;
+        self.quiet_looks = 0;
+        Ok(())
+    }
+}
+
+/// How many times this node must find that no other node continues the archive, before it does so
+/// itself. `None`: it has no vote. The leader is the last voter in turn, because it has other work.
+fn patience(status: &GroupStatus, is_mine: bool) -> Option<u32> {
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter);
+    let voters: Vec<NodeId> = voters.map(|member| member.id).collect();
+    turn(status.node_id, status.leader, &voters, is_mine)
+}
+
+fn turn(me: NodeId, leader: Option<NodeId>, voters: &[NodeId], is_mine: bool) -> Option<u32> {
+    let place = |id: NodeId| (leader == Some(id), id);
+    if !voters.contains(&me) {
+        return None;
+    }
+    let before = voters.iter().filter(|voter| place(**voter) < place(me)).count();
+    // The node that wrote the newest file continues at once, unless it leads now. If a node before
+    // it in turn is back and writes a file, `is_mine` is false again.
+    if is_mine && leader != Some(me) {
+        return Some(0);
+    }
+    Some(2 * before as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_archive_the_log_before_the_leader() {
+        let turns = |leader, is_mine| [1, 2, 3].map(|me| turn(me, leader, &[1, 2, 3], is_mine));
+        assert_eq!(turns(Some(1), false), [Some(4), Some(0), Some(2)]);
+        assert_eq!(turns(Some(3), false), [Some(0), Some(2), Some(4)]);
+        assert_eq!(turns(None, false), [Some(0), Some(2), Some(4)]);
+        assert_eq!(turns(Some(1), true), [Some(4), Some(0), Some(0)]);
+        assert_eq!(turn(1, Some(1), &[1], true), Some(0), "it is alone");
+        assert_eq!(turn(4, Some(1), &[1, 2, 3], false), None);
+    }
+}

@@ -1,0 +1,199 @@
+//! Makes full backups, and deletes old ones. The node that archives the log does this.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_backup::{Deletion, Key, Manifest, Patience, Place, ShardCopy, delete_expired};
+use holdfast_markers::reached;
+use holdfast_node_base::budget::Priority;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::{Calls, router};
+use holdfast_node_config::BackupSection;
+use holdfast_wire::convert::time;
+use holdfast_wire::internal::BackupStep;
+use holdfast_wire::v1;
+use tokio::time::Instant;
+
+use super::copy::Copier;
+use super::due::{Next, Schedule, Why};
+use super::{Problem, full_interval, open_place, present_key};
+use crate::backups::Backups;
+
+/// Pause after the start, and the longest tick. At each tick, this node checks whether it archives
+/// the log and whether the key has changed, or gives a sign of life while it makes a backup.
+const TICK_MAX: Duration = Duration::from_secs(10);
+/// An incomplete backup counts as interrupted after this many ticks without a sign of life.
+const SILENT_TICKS: u32 = 4;
+/// Pause between two looks for whether a backup is due.
+const LOOK: Duration = Duration::from_secs(600);
+/// Pause between two deletions of what has expired, unless there is a new backup. If full backups
+/// are rare, the one before the last expires long before the next is made.
+const DELETE: Duration = Duration::from_secs(86_400);
+/// Pause after a failure.
+const RETRY: Duration = Duration::from_secs(60);
+/// How long the cluster may take to record a backup.
+const RECORD: Duration = Duration::from_secs(30);
+
+/// Makes a full backup whenever one is due, while this node archives the log.
+pub async fn make_full_backups(backups: Arc<Backups>) {
+    let Some(section) = &backups.node.config.backup else {
+        return;
+    };
+    let tick = TICK_MAX.min(Duration::from_secs(section.log_interval_seconds));
+    let patience = Patience::default()
+        .reporting(|error| tracing::warn!(%error, "a request for a backup failed, and is repeated"));
+    let place = open_place(&backups, section, Priority::Scheduled)
+        .await
+        .with_patience(patience);
+    // A look is repeated anyway, and its failure raises the alarm.
+    let brief = place.briefly();
+    let cluster = backups.node.cluster_id().to_string();
+    let interval_ms = full_interval(section).as_secs() * 1_000;
+    let mut maker = Maker {
+        backups: &backups,
+        section,
+        place: &place,
+        schedule: Schedule::new(&brief, &cluster, interval_ms, tick * SILENT_TICKS),
+        copier: Copier::new(&backups, section, &place, tick),
+        deleted: None,
+    };
+    // When to look next, unless the key no longer has this fingerprint.
+    let mut planned: Option<(Instant, Option<String>)> = None;
+    tokio::time::sleep(TICK_MAX - tick).await;
+    loop {
+        tokio::time::sleep(tick).await;
+        let is_archiver = backups.archive.lock().is_archiver;
+        let has_work = is_archiver || maker.copier.may_resume;
+        // Without a leader, the state may be old.
+        if !has_work || backups.shard.group.confirmed_leader().is_none() {
+            let mut state = backups.archive.lock();
+            (state.full_problem, state.deletion_problem) = (None, None);
+            (planned, maker.deleted) = (None, None);
+            continue;
+        }
+        let key = present_key(section);
+        let fingerprint = key.as_ref().ok().and_then(Option::as_ref).map(Key::fingerprint);
+        if planned
+            .as_ref()
+            .is_some_and(|(time, known)| Instant::now() < *time && *known == fingerprint)
+        {
+            continue;
+        }
+        let looked = match key {
+            Ok(key) => maker.look(key.as_ref(), is_archiver).await,
+            Err(error) => Err(error.into()),
+        };
+        if matches!(looked, Err(Problem::Interrupted)) {
+            continue;
+        }
+        planned = Some((Instant::now() + *looked.as_ref().unwrap_or(&RETRY), fingerprint));
+        backups.archive.lock().full_problem = looked.err().map(|problem| problem.to_string());
+    }
+}
+
+struct Maker<'c> {
+    backups: &'c Arc<Backups>,
+    section: &'c BackupSection,
+    place: &'c Place,
+    schedule: Schedule<'c>,
+    copier: Copier<'c>,
+    /// When this node has last deleted all that had expired, since the newest backup.
+    deleted: Option<Instant>,
+}
+
+impl Maker<'_> {
+    /// Continues this node's backup, or makes one if it is due. Returns the pause until the next
+    /// look.
+    async fn look(&mut self, key: Option<&Key>, is_archiver: bool) -> Result<Duration, Problem> {
+        // The archiver reserves the place once it has found this cluster's history there.
+        if !self.backups.shard.check_place(&self.place.briefly()).await? {
+            return Ok(Duration::ZERO);
+        }
+        if self.copier.may_resume
+            && let Some(made) = self.copier.resume(&self.schedule, key).await?
+        {
+            self.note(&made, None);
+            record(&self.backups.calls, &made).await;
+        }
+        if !is_archiver {
+            return Ok(Duration::ZERO);
+        }
+        let (newest, pause) = match self.schedule.next(key, self.backups.shard.wall()).await? {
+            Next::InProgress => return Ok(Duration::ZERO),
+            // The node that made it may have failed before the cluster knew of it.
+            Next::After(newest) => (*newest, LOOK),
+            Next::Due(why) => {
+                let made = self.copier.make(key).await?;
+                self.note(&made, Some(why));
+                // The last log file with the old key may end after this backup's state.
+                (made, if why == Why::Key { Duration::ZERO } else { LOOK })
+            }
+        };
+        record(&self.backups.calls, &newest).await;
+        if self.section.keep_days > 0 && self.deleted.is_none_or(|deleted| deleted.elapsed() >= DELETE) {
+            let problem = self.delete_old().await;
+            self.deleted = problem.is_none().then(Instant::now);
+            self.backups.archive.lock().deletion_problem = problem;
+        }
+        Ok(pause)
+    }
+
+    /// Notes a complete backup. One that was continued has no `why`.
+    fn note(&mut self, made: &Manifest, why: Option<Why>) {
+        reached!("backup.full-complete");
+        tracing::info!(
+            name = made.name,
+            bytes = made.bytes(),
+            due_to = why.map(tracing::field::debug),
+            "a scheduled backup is complete"
+        );
+        self.deleted = None;
+    }
+
+    /// Deletes what has expired. Returns why some of it is still there.
+    async fn delete_old(&self) -> Option<String> {
+        let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
+        let Ok(now) = shard.sure_time(&*shard.group.view()) else {
+            return Some("this node cannot read its state".to_owned());
+        };
+        let keep_from = now.minus(self.section.keep_days * 86_400_000);
+        let deletion = delete_expired(self.place, &cluster, keep_from, now).await;
+        let Deletion { deleted, problems } = deletion.unwrap_or_else(|error| Deletion {
+            deleted: Vec::new(),
+            problems: vec![error],
+        });
+        if !deleted.is_empty() && self.place.keeps_versions() {
+            tracing::warn!(
+                names = ?deleted,
+                "old backups were marked as deleted, but the bucket keeps them as old versions until a lifecycle rule removes them"
+            );
+        } else if !deleted.is_empty() {
+            tracing::info!(names = ?deleted, "old backups were deleted");
+        }
+        for error in &problems {
+            tracing::warn!(%error, "old backups cannot be deleted");
+        }
+        problems.first().map(ToString::to_string)
+    }
+}
+
+/// Tells the cluster about a backup, so that its age can be watched. A failure does not make the
+/// backup useless, and the next look repeats this.
+async fn record(calls: &Calls, manifest: &Manifest) {
+    let state_time = manifest.shard().ok().and_then(ShardCopy::time);
+    let step = BackupStep {
+        backup: Some(v1::Backup {
+            name: manifest.name.clone(),
+            state_time: state_time.map(time::timestamp),
+            size_bytes: manifest.bytes(),
+        }),
+    };
+    let call = Call::of_the_cluster(RECORD);
+    if let Err(failure) = Box::pin(router::route(calls, &step, &call, None)).await {
+        tracing::warn!(
+            name = manifest.name,
+            reason = ?failure.reason(),
+            "the cluster does not know of a complete backup yet, so holdfast_backup_age_seconds is too high; the node tries again"
+        );
+    }
+}

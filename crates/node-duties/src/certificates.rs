@@ -1,0 +1,199 @@
+//! Reads certificates at the start and while the node runs, and warns about them.
+//!
+//! The files are read every few seconds, because no signal tells whether a file on a network or
+//! container file system has changed. `transport` has the certificates themselves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::clock::SystemClock;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_node_base::metric_definitions::{
+    CERTIFICATE_EXPIRY_SECONDS, CERTIFICATE_FILES_REFUSED, CERTIFICATE_WARNING_SECONDS,
+};
+use holdfast_node_config::Config;
+use holdfast_node_shard::node::Node;
+use holdfast_node_shard::{Shard, rules};
+use holdfast_node_transport::start_error::StartError;
+use holdfast_node_transport::{Reread, SpanExporter, Tls, TransportError};
+use holdfast_types::{Clock, Millis};
+use holdfast_wire::v1;
+
+/// How often the files are read.
+const READ: Duration = Duration::from_secs(5);
+/// How often the connections with other nodes learn which certificates are revoked.
+const FOLLOW: Duration = Duration::from_millis(200);
+/// Maximum number of clients that an alarm names.
+const CLIENTS_NAMED_MAX: usize = 5;
+
+/// Reads the configured certificates as a start does, and checks this node's own as other nodes and
+/// clients will.
+///
+/// # Errors
+/// If a certificate is missing or cannot be used, or if others will reject it: it has expired,
+/// lacks a required name or usage, or is from another authority.
+pub fn check_certificates(config: &Config) -> Result<(), StartError> {
+    SpanExporter::check(config)?;
+    let objections = Tls::load(config)?.map_or_else(Vec::new, |tls| tls.objections());
+    if objections.is_empty() {
+        Ok(())
+    } else {
+        Err(StartError::Transport(objections.join("\n  ")))
+    }
+}
+
+/// What an operator should know about certificates that [`check_certificates`] accepts: they expire
+/// soon, or lack the host where clients are told to connect. One sentence each.
+///
+/// # Errors
+/// If a certificate is missing or cannot be used.
+pub fn certificate_warnings(config: &Config) -> Result<Vec<String>, StartError> {
+    let Some(tls) = Tls::load(config)? else {
+        return Ok(Vec::new());
+    };
+    let mut warnings = expiring(&tls, SystemClock.now());
+    warnings.extend(tls.unnamed_hosts());
+    Ok(warnings)
+}
+
+/// A message for each file with a certificate that expires soon, or with none that is valid.
+fn expiring(tls: &Tls, now: Millis) -> Vec<String> {
+    let expiries = tls.expiries();
+    let warnings = expiries.iter().filter_map(|expiry| expiry.warning(now));
+    warnings.chain(tls.clients_locked_out()).collect()
+}
+
+/// Reads the configured certificates. An objection to one does not stop the start: others may
+/// accept the certificate, for example if this node's clock is wrong.
+pub fn load(config: &Config) -> Result<Option<Tls>, TransportError> {
+    let tls = Tls::load(config)?;
+    tls.iter().for_each(log_objections);
+    Ok(tls)
+}
+
+fn log_objections(tls: &Tls) {
+    for objection in tls.objections() {
+        tracing::error!(
+            objection,
+            "other nodes or clients will reject this node's certificate"
+        );
+    }
+}
+
+/// Keeps connections up to date with the files, revocations and issuers, until the node stops.
+pub async fn keep_up_to_date(shard: Arc<Shard>) {
+    let Some(tls) = &shard.node.tls else { return };
+    tokio::select! {
+        biased;
+        () = async { tls.follow_issuers().await; std::future::pending().await } => {}
+        () = follow_revocations(&shard, tls) => {}
+        () = follow_files(&shard, tls) => {}
+    }
+}
+
+/// Opens new connections for the next messages to other nodes, with new handshakes.
+fn reconnect(shard: &Shard, tls: &Tls) {
+    if let Some(certificates) = tls.for_peers() {
+        shard.group.replace_tls(certificates);
+    }
+    shard.node.peers.reconnect();
+}
+
+async fn follow_revocations(shard: &Shard, tls: &Tls) {
+    let mut revision = 0;
+    // An error has stopped the node.
+    while let Ok(rules) = rules::enforced(shard) {
+        if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
+            revision = rules.value.revision;
+            if tls.revoke(rules.value.revoked.keys().cloned().collect()) {
+                reconnect(shard, tls);
+            }
+        }
+        tokio::time::sleep(FOLLOW).await;
+    }
+}
+
+/// Reads the files again and again, and uses new certificates for new connections.
+async fn follow_files(shard: &Shard, tls: &Tls) {
+    loop {
+        let asked = tokio::select! {
+            biased;
+            () = shard.node.lifecycle.reached(Phase::Stopping) => return,
+            () = shard.node.read_certificates.notified() => true,
+            () = tokio::time::sleep(READ) => false,
+        };
+        match tls.read_again(asked).await {
+            Reread::Taken => {
+                reconnect(shard, tls);
+                tracing::info!("new connections use the certificates that were just read");
+                log_objections(tls);
+            }
+            Reread::Unchanged if asked => tracing::info!("the certificate files have not changed"),
+            // The alarm is logged only when it begins, and then every hour.
+            Reread::Refused(why) if asked => {
+                tracing::error!(
+                    why,
+                    "the certificate files cannot be used; the earlier certificates stay in use"
+                );
+            }
+            Reread::Unchanged | Reread::Changing | Reread::Refused(_) => {}
+        }
+    }
+}
+
+/// The alarms about certificates.
+pub fn conditions(node: &Node) -> Vec<Condition> {
+    let Some(tls) = &node.tls else { return Vec::new() };
+    let mut found = Vec::new();
+    let mut raise = |kind, what| {
+        let member = None;
+        found.push(Condition { kind, member, what });
+    };
+    let mut expiring = expiring(tls, node.clock.now());
+    if tls.own_is_revoked() {
+        expiring.push("the certificate in tls.cert is revoked".to_owned());
+    }
+    if !expiring.is_empty() {
+        let what = format!(
+            "{}; replace the file, and the node reads it without a restart",
+            expiring.join("; ")
+        );
+        raise(v1::AlarmKind::CertificateExpires, what);
+    }
+    let mut clients = tls.expiring_clients(node.clock.now());
+    if clients.len() > CLIENTS_NAMED_MAX {
+        let more = clients.split_off(CLIENTS_NAMED_MAX).len();
+        clients.push(format!("{more} more expire later"));
+    }
+    if !clients.is_empty() {
+        let what = format!(
+            "{}; give each client a new one, and restart it",
+            clients.join("; ")
+        );
+        raise(v1::AlarmKind::ClientCertificateExpires, what);
+    }
+    let issuers = tls.issuer_troubles();
+    if !issuers.is_empty() {
+        raise(v1::AlarmKind::IssuerKeysUnreadable, issuers.join("; "));
+    }
+    if let Some(why) = tls.refused() {
+        let what = format!("the certificate files have changed, but the earlier ones stay in use: {why}");
+        raise(v1::AlarmKind::CertificateRefused, what);
+    }
+    found
+}
+
+/// Keeps the gauges up to date.
+pub fn record(node: &Node) {
+    let Some(tls) = &node.tls else { return };
+    let now = node.clock.now();
+    for expiry in tls.expiries() {
+        let left_s = expiry.left_s(now) as f64;
+        metrics::gauge!(CERTIFICATE_EXPIRY_SECONDS, "setting" => expiry.setting).set(left_s);
+        metrics::gauge!(CERTIFICATE_WARNING_SECONDS, "setting" => expiry.setting)
+            .set(expiry.warning_s as f64);
+    }
+    let refused = tls.refused().is_some();
+    metrics::gauge!(CERTIFICATE_FILES_REFUSED).set(f64::from(u8::from(refused)));
+}

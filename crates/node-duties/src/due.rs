@@ -1,0 +1,268 @@
+//! Makes the changes of accounts whose time has come: purges, the ends of restrictions and of the
+//! time to undo a merge, and the steps that remove items.
+
+mod pace;
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_accounts::{DueAction, Lifecycle, Operation, Request};
+use holdfast_keys::Keyring;
+use holdfast_machine::Mutation;
+use holdfast_markers::reached;
+use holdfast_markers::sizes::DUE_MAX;
+use holdfast_node_base::budget;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::{Calls, audit};
+use holdfast_node_write::{self as write, Answer, proposal};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_storage::schema::due::{DueRow, dues_until};
+use holdfast_types::{Bucket, Stamp};
+use holdfast_wire::status::Reason;
+use tokio::time::Instant;
+
+use self::pace::Pace;
+use super::runner::{Duty, is_temporary};
+use super::{PROPOSAL_TIMEOUT, tidying};
+
+/// Number of due changes in one log entry.
+const TOGETHER: usize = 32;
+/// Number of due changes that a thread reads at a time. Handing each over would cost more than its
+/// rows in memory do.
+const READ_TOGETHER: usize = 4;
+/// The most items that the passes in one log entry remove, roughly. Other writes wait for it.
+const ITEMS_MAX: usize = 128;
+/// The most log entries that an urgent step has in progress.
+const ENTRIES_MAX: usize = 64;
+/// How long unfinished passes go on before the deadlines are read again.
+const TURN: Duration = Duration::from_secs(1);
+/// The pause after changes that were put off.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do
+/// not delay the last ones. A pass over many items takes turns with the other changes.
+pub async fn make_due(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
+    let mut pace = Pace::new(calls.writer.items_written());
+    while round(calls, duty, &mut pace).await? {}
+    Ok(())
+}
+
+/// Returns whether some passes are unfinished, or some changes were put off.
+async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Failure> {
+    let shard = &calls.shard;
+    let (mut next, mut unfinished) = (Some(0), false);
+    while let Some(first) = next {
+        let due = duty.read(move |input| {
+            // A pass also finishes purges and merges, so it does not wait for a confirmed time.
+            let is_held =
+                |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
+            dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
+                .filter(|row| !row.as_ref().is_ok_and(is_held))
+                .take(DUE_MAX)
+                .collect()
+        });
+        let due: Vec<DueRow> = due.await?;
+        // A bucket whose changes keep failing must not hold up the round.
+        let cut = due.get(DUE_MAX - 1);
+        next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
+        match sweep(calls, duty, pace, due).await {
+            Ok(has_more) => unfinished |= has_more,
+            // If a failure ended the round, the last buckets might never be reached.
+            Err(failure) => {
+                duty.note(Err(failure));
+                proposal::leading(shard)?;
+                tokio::time::sleep(RETRY).await;
+                unfinished = true;
+            }
+        }
+    }
+    Ok(unfinished)
+}
+
+fn is_pass(row: &DueRow) -> bool {
+    matches!(row.action.value, DueAction::TidyItems | DueAction::ExpireItems)
+}
+
+/// How many items a request removes, and whether more steps follow it.
+fn extent(request: &Request) -> (usize, bool) {
+    match &request.operation {
+        Operation::Tidy(step) => (step.places.len(), step.through.is_some()),
+        Operation::Expire(step) => (step.entries.len(), step.has_more),
+        _ => (0, false),
+    }
+}
+
+/// Returns whether some passes are unfinished.
+async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>) -> Result<bool, Failure> {
+    let began = Instant::now();
+    // Only passes can be urgent, so they must not be mixed with the other changes.
+    due.sort_by_key(is_pass);
+    while !due.is_empty() && began.elapsed() < TURN {
+        let (mut rest, mut unfinished) = (&due[..], Vec::new());
+        while let Some(first) = rest.first() {
+            let urgent = pace
+                .begin(calls.writer.items_written())
+                .filter(|_| is_pass(first));
+            let rows;
+            (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
+            // The realm's items share one deadline, which may therefore need many steps.
+            let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
+            unfinished
+                .extend(budget::urgent_if(urgent.is_some(), step(calls, duty, pace, rows, steps)).await?);
+        }
+        due = unfinished;
+    }
+    Ok(!due.is_empty())
+}
+
+/// The due changes of one log entry.
+#[derive(Default)]
+struct Entry {
+    rows: Vec<DueRow>,
+    requests: Vec<Request>,
+    /// How many items its passes remove.
+    items: usize,
+}
+
+/// Returns the rows of the passes that have more steps.
+async fn step(
+    calls: &Calls,
+    duty: &Duty,
+    pace: &mut Pace,
+    rows: &[DueRow],
+    steps: usize,
+) -> Result<Vec<DueRow>, Failure> {
+    let entries = entries(calls, duty, rows, steps).await?;
+    let passes = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
+    let items = entries.iter().map(|entry| entry.items).sum();
+    let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
+    let carried_out = stream::iter(entries).map(|entry| carry_out(calls, duty, entry));
+    let unfinished = carried_out.buffered(at_once).try_concat().await?;
+    pace.end(passes, items);
+    Ok(unfinished)
+}
+
+/// Reads what the changes need. Removes the deadlines for which nothing is left to do.
+async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> Result<Vec<Entry>, Failure> {
+    let turn = duty.turn().await;
+    let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
+        duty.read(move |input| {
+            let now = Stamp::in_era(input.state.stamp.era(), input.sure_time);
+            let request = |row| due_requests(&input.view, &input.shard.keys.ring, row, now, steps);
+            rows.iter().map(request).collect::<Result<Vec<_>, _>>()
+        })
+    });
+    let requests = join_all(read).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    drop(turn);
+    let (mut entries, mut orphans) = (Vec::<Entry>::new(), Mutation::default());
+    for (requests, row) in requests.into_iter().flatten().zip(rows) {
+        if requests.is_empty() {
+            orphans.writes.push(row.removal());
+        }
+        for request in requests {
+            let has_room = |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < TOGETHER;
+            let mut entry = entries.pop_if(has_room).unwrap_or_default();
+            entry.items += extent(&request).0;
+            entry.rows.push(row.clone());
+            entry.requests.push(request);
+            entries.push(entry);
+        }
+    }
+    if !orphans.writes.is_empty() {
+        let term = proposal::leading(&calls.shard)?;
+        calls.writer.mutate(orphans, term).await?;
+    }
+    Ok(entries)
+}
+
+/// Returns the rows of the passes that have more steps.
+async fn carry_out(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>, Failure> {
+    let Entry { rows, requests, .. } = entry;
+    let has_more: Vec<bool> = requests.iter().map(|request| extent(request).1).collect();
+    let _turn = duty.turn().await;
+    let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
+    let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
+    let (mut unfinished, mut put_off) = (Vec::new(), Ok(()));
+    for ((row, has_more), answer) in rows.into_iter().zip(has_more).zip(answers) {
+        let goes_on = has_more && answer.is_ok();
+        put_off = put_off.and(note(calls, duty, &call, &row, answer));
+        unfinished.extend(goes_on.then_some(row));
+    }
+    put_off?;
+    duty.stepped(None);
+    Ok(unfinished)
+}
+
+/// Counts and reports what became of a due change. Fails if the sweep cannot go on.
+fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -> Result<(), Failure> {
+    let action = row.action.value;
+    match answer {
+        Ok(_) if action == DueAction::PurgeAccount => {
+            reached!("background.purged");
+            metrics::counter!(PURGED_ACCOUNTS_TOTAL).increment(1);
+            audit::purged_in_time(calls, call, row.realm, &row.key.subject);
+        }
+        Ok(_) => {}
+        // The move ends soon. A realm whose purge has just begun loses its deadlines later.
+        Err(failure) if matches!(failure.reason(), Reason::ItemsMoving | Reason::RealmDeleted) => {}
+        // The next leader makes the change, or this node does later.
+        Err(failure) if is_temporary(&failure) => {
+            reached!("background.purge-put-off");
+            return Err(failure);
+        }
+        // One account that cannot be changed must not block the others.
+        Err(failure) => {
+            if action == DueAction::PurgeAccount {
+                metrics::counter!(PURGES_FAILED_TOTAL).increment(1);
+            }
+            duty.note(Err(failure));
+        }
+    }
+    Ok(())
+}
+
+/// The requests for a due change, at most `steps`. Empty: its realm or its items are gone.
+fn due_requests(
+    view: &Arc<dyn View>,
+    ring: &Keyring,
+    row: &DueRow,
+    now: Stamp,
+    steps: usize,
+) -> Result<Vec<Request>, EngineError> {
+    let realm = schema::realm::read(&**view, row.realm)?.map(|realm| realm.value);
+    let Some(realm) = realm.filter(|realm| realm.deletion.is_none_or(|deletion| !deletion.purged)) else {
+        return Ok(Vec::new());
+    };
+    let (deadline, account) = (row.key.deadline, &row.key.subject);
+    let (operation, reason) = match row.action.value {
+        DueAction::PurgeAccount => (Operation::Purge { deadline }, "the grace period is over"),
+        DueAction::EndRestrictions => (
+            Operation::Lifecycle(Lifecycle::EndRestrictions { deadline }),
+            "the time of the restriction is over",
+        ),
+        DueAction::EndMerge => (
+            Operation::Lifecycle(Lifecycle::EndMerge { deadline }),
+            "the time to undo the merge is over",
+        ),
+        DueAction::TidyItems => {
+            match schema::item::tidy_step(&**view, ring, &realm, account, now.millis())? {
+                Some(step) => (Operation::Tidy(step), ""),
+                None => return Ok(Vec::new()),
+            }
+        }
+        DueAction::ExpireItems => {
+            let request = |step| tidying::request(row.realm, account, Operation::Expire(step), "");
+            return Ok(schema::expiry::steps(&**view, &realm, now, steps)?
+                .into_iter()
+                .map(request)
+                .collect());
+        }
+    };
+    Ok(vec![tidying::request(row.realm, account, operation, reason)])
+}

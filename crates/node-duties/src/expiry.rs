@@ -1,0 +1,95 @@
+//! Deletes the records of requests whose ids are older than the request window.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use holdfast_machine::{Body, layout};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_storage::engine::{Direction, EngineError, View};
+use holdfast_types::{Bucket, Family, Millis};
+
+use super::runner::Duty;
+use super::{all_realms, propose};
+
+/// Pause between two steps of expiry. All buckets are visited once in `EXPIRE * EXPIRE_STEPS`.
+pub const EXPIRE: Duration = Duration::from_secs(4);
+
+/// Number of steps in which all buckets are visited.
+const EXPIRE_STEPS: u16 = 16;
+
+/// Expires request records, a range of buckets at a time.
+pub async fn expire(duty: &Duty) -> Result<(), Failure> {
+    let width = Bucket::COUNT / EXPIRE_STEPS;
+    let step = (duty.rounds() % u64::from(EXPIRE_STEPS)) as u16;
+    let (first, last) = (Bucket(step * width), Bucket(step * width + width - 1));
+    if let Some(before) = request_horizon(&duty.shard)?
+        && duty
+            .read(move |input| any_request_before(&*input.view, before, first, last))
+            .await?
+    {
+        propose(&duty.shard, Body::ExpireRequests { before, first, last }).await?;
+        duty.stepped(None);
+    }
+    Ok(())
+}
+
+/// Whether these buckets have the record of a request whose id was created before `before`. Without
+/// such a record, the leader proposes no deletion. A deletion would also make replicas refuse all
+/// requests of that age, which is necessary only if records were deleted.
+fn any_request_before(
+    view: &dyn View,
+    before: Millis,
+    first: Bucket,
+    last: Bucket,
+) -> Result<bool, EngineError> {
+    for bucket in (first.0..=last.0).map(Bucket) {
+        let from = layout::request_birth_key(bucket, Millis(0));
+        let to = layout::request_birth_key(bucket, before);
+        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let oldest = view.scan(Family::Request, from, to, Direction::Forward).next();
+        if oldest.transpose()?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Requests whose ids were created before this time are outside every realm's request window, so
+/// their records can be deleted. Records are kept a little longer than promised, so that a retry at
+/// the very end of the window still finds its record. `None`: there is no realm yet, or the log
+/// clock has not passed the first request window.
+fn request_horizon(shard: &Shard) -> Result<Option<Millis>, Failure> {
+    let windows = all_realms(shard)?
+        .into_iter()
+        .map(|realm| realm.value.config.request_window_ms);
+    let sure_time = shard.sure_time(&*shard.group.view())?;
+    let horizon = windows
+        .max()
+        .map(|window_ms| sure_time.minus(window_ms + window_ms / 10));
+    Ok(horizon.filter(|horizon| *horizon > Millis(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_storage::engine::{Batch, Engine};
+    use holdfast_storage::faulty::FaultyDisk;
+
+    use super::*;
+
+    #[test]
+    fn expiry_finds_old_requests_only_in_its_buckets() {
+        let engine = FaultyDisk::new(1).open().unwrap();
+        let (first, last) = (Bucket(16), Bucket(31));
+        let any = |before| any_request_before(&*engine.view(), Millis(before), first, last).unwrap();
+        assert!(!any(1_000));
+        let mut batch = Batch::default();
+        for (bucket, birth) in [(15, 1), (32, 1), (20, 500)] {
+            let key = layout::request_birth_key(Bucket(bucket), Millis(birth));
+            batch.put(Family::Request, key, vec![1]);
+        }
+        engine.write(batch).unwrap();
+        assert!(!any(500), "the other buckets are not asked about");
+        assert!(any(501));
+    }
+}

@@ -1,0 +1,78 @@
+//! Creates the default realm, once.
+
+use holdfast_accounts::normalize::NORMALIZER_VERSION;
+use holdfast_machine::FEATURE_LEVEL;
+use holdfast_markers::unlucky;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::{Shard, realms};
+use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::{Writer, feature_level};
+use holdfast_storage::engine::View;
+use holdfast_storage::schema;
+use holdfast_wire::status::Reason;
+
+use super::{PROPOSAL_TIMEOUT, privacy};
+
+/// Creates the realm if there is none. A duty of the leader.
+pub async fn found_realm(writer: &Writer) -> Result<(), Failure> {
+    if exists(&writer.shard, &*writer.shard.group.view())? {
+        return Ok(());
+    }
+    let mut has_level = false;
+    let founding = if unlucky!("founding.at-level-1") {
+        // The simulation imitates clusters whose upgrade is unfinished.
+        schema::founding::default_realm(1, 1)
+    } else if unlucky!("founding.at-last-release") {
+        feature_level::raise(
+            &writer.shard,
+            FEATURE_LEVEL - 1,
+            Deadline::after(PROPOSAL_TIMEOUT),
+        )
+        .await?;
+        has_level = true;
+        schema::founding::default_realm(NORMALIZER_VERSION, FEATURE_LEVEL - 1)
+    } else {
+        // A new cluster has no earlier release to go back to. With the level of this release, no
+        // member stores identifiers by the rules of 0.1.0.
+        let deadline = Deadline::after(PROPOSAL_TIMEOUT);
+        let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
+            Ok(_) => NORMALIZER_VERSION,
+            // A founder runs release 0.1.0, or has not been started yet.
+            Err(failure) if failure.reason() == Reason::UpgradeUnfinished => 1,
+            // This duty, or that of the next leader, tries again.
+            Err(failure) => return Err(failure),
+        };
+        has_level = oldest_normalizer == NORMALIZER_VERSION;
+        schema::founding::default_realm(oldest_normalizer, FEATURE_LEVEL)
+    };
+    match founding {
+        Ok(mut mutation) => {
+            if has_level {
+                // So that no secret is ever stored unsealed. If the root key cannot be used, the
+                // alarm says why, and this duty tries again.
+                mutation.extend(privacy::keys::first(&writer.shard).await?);
+            }
+            let founded = writer.change("the realm", Basis::Applied, |view| {
+                Ok(match exists(&writer.shard, &**view)? {
+                    true => Decision::keep(()),
+                    false => Decision::write(mutation.clone(), ()),
+                })
+            });
+            if founded.await?.is_written {
+                tracing::info!("the default realm was created");
+            }
+        }
+        Err(error) => writer.node.fatal.report(format!(
+            "the operating system provides no random numbers: {error}"
+        )),
+    }
+    Ok(())
+}
+
+fn exists(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
+    let realm = schema::realm::read(view, realms::DEFAULT);
+    Ok(realm
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?
+        .is_some())
+}

@@ -1,0 +1,66 @@
+//! What a node does by itself. `holdfast-node-background` says how often, and the `runner` runs
+//! it.
+//!
+//! The leader creates the default realm (`founding`), moves the `log_clock`, makes changes that are
+//! `due`, deletes old records (`expiry`, `retention`), removes and moves items (`tidying`), builds
+//! search indexes (`indexing`), purges `realms`, and completes `upgrades`. These duties change data
+//! only through the log, and only in the term in which this node leads. So a deposed node that
+//! still believes that it leads does no harm.
+//!
+//! Every node looks for damaged rows (`scrubbing`), reads its `certificates` again, and takes part
+//! in `backups`. The duties in `privacy` finish erasures and keep secrets sealed.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
+
+pub mod backups;
+pub mod certificates;
+pub mod due;
+pub mod expiry;
+pub mod fence;
+pub mod founding;
+pub mod indexing;
+pub mod log_clock;
+pub mod privacy;
+pub mod realms;
+pub mod retention;
+pub mod runner;
+pub mod scrubbing;
+pub mod tidying;
+pub mod upgrades;
+
+use std::time::Duration;
+
+use holdfast_accounts::Versioned;
+use holdfast_machine::Body;
+use holdfast_markers::reached;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_node_write::proposal;
+use holdfast_storage::schema;
+use holdfast_types::{AccountId, Realm};
+
+/// How long one proposal of a duty may take.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The log clock advances at least this often.
+pub const TICK: Duration = Duration::from_secs(1);
+
+/// Proposes a log entry of its own.
+async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {
+    let (term, deadline) = (proposal::leading(shard)?, Deadline::after(PROPOSAL_TIMEOUT));
+    let proposed = proposal::propose_entry(shard, body, term, deadline).await;
+    proposed.map(drop).map_err(|error| {
+        reached!("background.proposal-failed");
+        Failure::no_leader(error)
+    })
+}
+
+/// All realms.
+fn all_realms(shard: &Shard) -> Result<Vec<Versioned<Realm>>, Failure> {
+    shard.look(|view| schema::realm::all(view).collect())
+}
+
+/// The part of a realm's accounts that comes before this one. Their slots are evenly distributed.
+fn ratio_before(realm: &Realm, account: &AccountId) -> f64 {
+    f64::from(schema::account::slot(realm, account).0) / 65_536.0
+}

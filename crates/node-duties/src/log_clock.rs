@@ -1,0 +1,281 @@
+//! Moves the log clock: with the steady time, past a leap that no node has witnessed, and back.
+//!
+//! | the wall clocks are | the leader |
+//! |---|---|
+//! | near the steady time | follows them |
+//! | ahead, after a start of all nodes | follows at once, and records the leap as unconfirmed |
+//! | ahead, after a leap that it saw | does the same after [`LEAP_IGNORED`], because a paused machine's monotonic clock stops |
+//! | behind, within an unconfirmed leap | sets the log clock back |
+//! | further behind | goes on in steady time, and holds back what they have not reached |
+//!
+//! An operator can confirm the wall clocks in each case.
+
+use std::time::Duration;
+
+use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
+use holdfast_backup::time_text;
+use holdfast_machine::Body;
+use holdfast_markers::sizes::{LEAP_IGNORED, TIME_SERVER_WAIT_MS};
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::steady_time::{Reading, STEP_MS_MAX};
+use holdfast_node_shard::Shard;
+use holdfast_node_write::proposal::{self, ProposalOutcome, proposal_outcome};
+use holdfast_node_write::{Writer, feature_level};
+use holdfast_storage::schema::{self, Record, clock::Clock};
+use holdfast_types::{Correction, Feature, Millis, Stamp, span_text};
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+
+use super::{PROPOSAL_TIMEOUT, TICK, propose};
+
+/// While changes wait, the log clock may be behind by this much before it gets an entry of its own.
+const TICK_WHILE_BUSY: Duration = Duration::from_secs(10);
+/// Only an operator confirms a longer outage than this, milliseconds.
+const OUTAGE_MS_MAX: u64 = 86_400_000;
+
+/// What the leader knows about the time at one moment.
+struct Situation<'s> {
+    shard: &'s Shard,
+    log: Stamp,
+    steady: Reading,
+    record: Record<Clock>,
+}
+
+/// What a confirmation has changed.
+pub struct Confirmed {
+    pub leap_ms: u64,
+    pub set_back_ms: u64,
+}
+
+/// Keeps the log clock up to date. A duty of the leader.
+pub async fn keep(writer: &Writer) -> Result<(), Failure> {
+    let shard = &*writer.shard;
+    if shard.time().is_after_outage() {
+        // The founding of a restored cluster may have become known since the last comparison.
+        shard.advance_time();
+    }
+    let now = Situation::of(shard)?;
+    let (steady, recorded) = (now.steady, &now.record.value);
+    let (apart, _) = shard.node.steady_time.apart_since(now.log);
+    let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall() <= Stamp::TIME_MAX;
+    if steady.is_after_outage() || has_lasted {
+        now.leap(!steady.is_witnessed).await
+    } else if now.can_return() && shard.has(Feature::ClockCorrection) {
+        now.set_back(Millis(u64::MAX), false).await
+    } else if (1..=now.log.millis().0).contains(&recorded.confirm_time_ms) && steady.apart_ms == 0 {
+        now.confirm().await
+    } else {
+        tick(writer, &now).await
+    }
+}
+
+/// Advances the log clock if no write has done so.
+///
+/// A tick makes the entry fail that the sequencer is building. On a starved machine, where that
+/// takes seconds, ticks would keep all large entries from taking effect. So they give way.
+async fn tick(writer: &Writer, now: &Situation<'_>) -> Result<(), Failure> {
+    let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
+    let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
+    if Duration::from_millis(behind) >= if is_busy { TICK_WHILE_BUSY } else { TICK } {
+        propose(now.shard, Body::Tick).await?;
+    }
+    Ok(())
+}
+
+/// Makes the wall clocks the cluster's time, on an operator's word. This node must lead.
+pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, Failure> {
+    let shard = &*writer.shard;
+    let mut now = Situation::of(shard)?;
+    let set_back_ms = now.steady.lead_ms();
+    if set_back_ms > 0 {
+        feature_level::ensure(writer, Feature::ClockCorrection, deadline).await?;
+        // Requests that were born before this may have lost their records.
+        let floor = now.wall().plus(CLOCK_SKEW_MS_MAX);
+        now.set_back(floor, true).await?;
+        return Ok(Confirmed {
+            leap_ms: 0,
+            set_back_ms,
+        });
+    }
+    if now.steady.leap_ms() > 0 {
+        now.leap(false).await?;
+        now = Situation::of(shard)?;
+    }
+    let leap_ms = now.record.value.unconfirmed_ms;
+    if leap_ms > 0 {
+        now.confirm().await?;
+    }
+    Ok(Confirmed { leap_ms, set_back_ms })
+}
+
+impl<'s> Situation<'s> {
+    fn of(shard: &'s Shard) -> Result<Self, Failure> {
+        let view = shard.group.view();
+        let log = shard.state_in(&*view)?.stamp;
+        Ok(Situation {
+            shard,
+            log,
+            steady: shard.time_after(log),
+            record: schema::clock::read(&*view).map_err(|error| shard.stop_on_unreadable_row(&error))?,
+        })
+    }
+
+    /// The time of the wall clocks.
+    fn wall(&self) -> Millis {
+        Millis(self.steady.time.0.saturating_add_signed(self.steady.apart_ms))
+    }
+
+    /// Whether the wall clocks have come back from an unconfirmed leap.
+    fn can_return(&self) -> bool {
+        let unconfirmed_ms = self.record.value.unconfirmed_ms;
+        unconfirmed_ms > 0
+            && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.lead_ms())
+            && self.shard.agreed_clock().is_some()
+            && self.log.era() < Stamp::ERA_MAX
+            && !planted!("clock-never-returns")
+    }
+
+    /// Follows the wall clocks forward. A leap that `may_be_outage` may confirm itself.
+    async fn leap(mut self, may_be_outage: bool) -> Result<(), Failure> {
+        reached!("clock.leap-recorded");
+        let (wall, leap_ms) = (self.wall(), self.steady.leap_ms());
+        let record = &mut self.record.value;
+        let waits_for_operator = record.unconfirmed_ms > 0 && record.confirm_time_ms == 0;
+        if record.unconfirmed_ms == 0 {
+            record.since_stamp = Stamp::in_era(self.log.era(), wall).0;
+        }
+        record.unconfirmed_ms += leap_ms;
+        record.confirm_time_ms = match may_be_outage && !waits_for_operator {
+            true => confirm_time_ms(record.unconfirmed_ms, wall),
+            false => 0,
+        };
+        self.propose(Body::Mutate(self.record.overwrite()), wall).await?;
+        tracing::warn!(
+            leap_ms,
+            "the cluster's time has followed a leap of the clocks, which is not confirmed"
+        );
+        Ok(())
+    }
+
+    /// Lets what was held back take effect.
+    async fn confirm(mut self) -> Result<(), Failure> {
+        reached!("clock.leap-confirmed");
+        let leap_ms = self.record.value.unconfirmed_ms;
+        self.record.value.confirm();
+        self.propose(Body::Mutate(self.record.mutation()), self.steady.time)
+            .await?;
+        tracing::info!(leap_ms, "a leap of the cluster's time is confirmed");
+        Ok(())
+    }
+
+    /// Sets the log clock back to the wall clocks, and the floor of request ids to `floor`.
+    async fn set_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
+        reached!("clock.set-back");
+        let (era, wall, by_ms) = (self.log.era(), self.wall(), self.steady.lead_ms());
+        if era == Stamp::ERA_MAX {
+            let why = format!("the cluster's time has been set back {era} times, which is the limit");
+            return Err(Failure::new(Reason::LimitExceeded, why));
+        }
+        let mut record = self.record.clone();
+        let from = match record.value.unconfirmed_ms {
+            0 => self.shard.node.steady_time.apart_since(self.log).1,
+            // A restore may have begun an era since.
+            _ => Stamp(record.value.since_stamp)
+                .max(Stamp::in_era(era, Stamp(record.value.since_stamp).millis())),
+        };
+        let next = Stamp::in_era(era + 1, wall);
+        // The rest of the leap may be an outage, or a smaller error.
+        match record.value.unconfirmed_ms.saturating_sub(by_ms) {
+            rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
+                (record.value.unconfirmed_ms, record.value.since_stamp) = (rest_ms, next.0);
+                record.value.confirm_time_ms = confirm_time_ms(rest_ms, wall);
+            }
+            _ => record.value.confirm(),
+        }
+        self.propose(record.set_clock(Correction { from, by_ms, next }, floor), wall)
+            .await?;
+        tracing::warn!(
+            by_ms,
+            "the cluster's time was ahead of the clocks, and is set back"
+        );
+        Ok(())
+    }
+
+    async fn propose(&self, body: Body, time: Millis) -> Result<(), Failure> {
+        let (term, deadline) = (
+            proposal::leading_at_any_time(self.shard)?,
+            Deadline::after(PROPOSAL_TIMEOUT),
+        );
+        let time = Stamp::in_era(self.log.era(), time);
+        let outcome = proposal_outcome(proposal::propose_at(self.shard, body, time, term, deadline).await)?;
+        self.shard.advance_time();
+        match outcome {
+            ProposalOutcome::Applied { .. } => Ok(()),
+            ProposalOutcome::LookAgain => Err(Failure::new(
+                Reason::Contention,
+                "the cluster's time has just changed",
+            )),
+        }
+    }
+}
+
+/// When an outage of this length confirms itself. 0: only an operator confirms it.
+fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
+    match outage_ms <= OUTAGE_MS_MAX {
+        true => wall.plus(TIME_SERVER_WAIT_MS).0,
+        false => 0,
+    }
+}
+
+/// The alarm while the cluster's time is in doubt. Only the leader knows enough to raise it.
+pub fn condition(shard: &Shard) -> Option<Condition> {
+    const HELD: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
+                        and backups";
+    const COMMAND: &str = "run `holdfast cluster confirm-time`";
+    let now = Situation::of(shard).ok().filter(|_| shard.leadership().is_me)?;
+    let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
+    let what = if steady.lead_ms() > 0 {
+        let upgrade = match shard.has(Feature::ClockCorrection) {
+            true => "",
+            false => "finish the upgrade and ",
+        };
+        format!(
+            "the cluster's time is {} ahead of the nodes' wall clocks. {HELD} wait for the wall clocks. If these \
+             are wrong, correct them. If they are right, {upgrade}{COMMAND}",
+            span_text(steady.lead_ms())
+        )
+    } else if steady.leap_ms() > 0 && steady.is_witnessed {
+        format!(
+            "the nodes' wall clocks have leapt {} ahead of their monotonic clocks. The cluster ignores that for {}, \
+             so nothing expires or is purged early. If the wall clocks are wrong, correct them. If they are right, \
+             {COMMAND}",
+            span_text(steady.leap_ms()),
+            span_text(LEAP_IGNORED.as_millis() as u64)
+        )
+    } else if record.unconfirmed_ms > 0 {
+        let or_wait = match record.confirm_time_ms {
+            0 => String::new(),
+            time => format!(", or wait until {}", time_text(Millis(time))),
+        };
+        format!(
+            "the nodes' wall clocks have moved {} ahead, and no node has seen that time pass. {HELD} are held back \
+             by that much. If the wall clocks are wrong, correct them. If they are right, {COMMAND}{or_wait}",
+            span_text(record.unconfirmed_ms)
+        )
+    } else if floor > steady.time {
+        format!(
+            "the cluster's time was set back. Writes resume by themselves at {}",
+            time_text(floor)
+        )
+    } else {
+        return None;
+    };
+    Some(Condition {
+        kind: v1::AlarmKind::ClockLeapt,
+        member: None,
+        what,
+    })
+}

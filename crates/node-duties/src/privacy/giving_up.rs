@@ -1,0 +1,113 @@
+//! The leader's part in giving up secrets: it makes sure that no member can save them, and takes
+//! the steps of [`give_up`].
+
+use std::time::Duration;
+
+use holdfast_keys::DataKey;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_members::overviews;
+use holdfast_node_shard::Shard;
+use holdfast_node_write::{Writer, proposal};
+use holdfast_storage::schema::give_up::{self, Progress};
+use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
+use holdfast_wire::status::Reason;
+
+use super::keys::{store, unusable};
+use crate::runner::{Duty, Step};
+
+const SAVE_THEM: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";
+
+/// Replaces the keys that needed this root key, and returns the generation of the new ones.
+pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure> {
+    let shard = &writer.shard;
+    let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
+    if stored.value.giving_up {
+        return Ok(stored.value.generation);
+    }
+    let not_lost = |why| Failure::new(Reason::SecretsNotLost, format!("nothing was given up: {why}"));
+    lost_here(shard, &stored.value, lost_root_key)
+        .await
+        .map_err(not_lost)?;
+    lost_elsewhere(shard).await.map_err(not_lost)?;
+    let (root, receipt_key) = (shard.keys.root().map_err(unusable)?, shard.keys.new_receipt_key());
+    let wrapped = root.wrap(&[receipt_key.seed().clone(), DataKey::random()]).await;
+    let wrapped = wrapped.map_err(|error| unusable(error.to_string()))?;
+    stored.value.give_up(&receipt_key, wrapped, shard.wall());
+    store(writer, &stored, term).await
+}
+
+/// Fails with the reason why this node may still get at the secrets.
+async fn lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<(), String> {
+    if stored.keys.is_empty() {
+        return Err("the secrets are not sealed".into());
+    }
+    if stored.keys.iter().all(|key| key.root_key != lost_root_key) {
+        return Err(format!(
+            "lost_root_key is not the one that the secrets need, which is \"{}\"",
+            stored.root_key()
+        ));
+    }
+    if !shard.keys.is_locked(stored) {
+        return Err(format!("the leader has the keys; {SAVE_THEM}"));
+    }
+    // Wrapping the new keys proves that the current source works. Nothing does so for this one.
+    if shard.node.config.previous_root_key.is_some() {
+        return Err(
+            "the leader's [previous_root_key] may only need a new token or path; mend it, or remove it"
+                .into(),
+        );
+    }
+    let Ok(root) = shard.keys.root() else {
+        return Ok(());
+    };
+    for keys in [&stored.keys, &stored.proposed] {
+        let wrapped: Vec<_> = keys.iter().map(WrappedKey::to_wrapped).collect();
+        match root.unwrap(&wrapped).await {
+            Ok(opened) if !opened.is_empty() => return Err("the leader's root key opens the keys".into()),
+            Err(error) if error.may_pass() => return Err(format!("this may only be an outage: {error}")),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The same for the other members.
+async fn lost_elsewhere(shard: &Shard) -> Result<(), String> {
+    for other in overviews::of_others(shard, Deadline::after(Duration::from_secs(3)), false).await {
+        let id = other.node_id;
+        match other.status.and_then(|status| status.privacy) {
+            None => {
+                return Err(format!(
+                    "node {id} may have the keys, but does not report: {}",
+                    other.error
+                ));
+            }
+            Some(its) if its.keys_in_memory => {
+                return Err(format!(
+                    "node {id} has the keys, so do not restart it; once it leads, {SAVE_THEM}"
+                ));
+            }
+            Some(its) if its.key_problem.is_empty() => {
+                return Err(format!("node {id} has not tried its root key yet; try again"));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Takes steps until all secrets are gone.
+pub(super) async fn lead(duty: &Duty) -> Result<(), Failure> {
+    duty.scan(Progress::default(), |input, progress| {
+        Ok(
+            give_up::step(&input.view, &input.state, progress)?.map(|(mutation, next)| {
+                *progress = next;
+                Step::write(mutation)
+            }),
+        )
+    })
+    .await?;
+    tracing::warn!("the secrets of the lost root key were deleted");
+    Ok(())
+}

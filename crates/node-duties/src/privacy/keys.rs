@@ -1,0 +1,210 @@
+//! The life of the cluster's keys.
+//!
+//! New keys are first *proposed*. They take effect once every member has opened them with its own
+//! root key. So a member with a wrong or missing root key stops a rotation before anything depends
+//! on it, and no member needs the key service while it serves.
+
+use std::time::Duration;
+
+use holdfast_keys::DataKey;
+use holdfast_machine::Mutation;
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::{Shard, realms};
+use holdfast_node_write::{Writer, proposal};
+use holdfast_storage::schema::keys::{self, Keys, RECEIPT_KEY, WrappedKey};
+use holdfast_storage::schema::{Record, ledger, realm, visit};
+use holdfast_types::Erasure;
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use tokio::time::Instant;
+
+use super::Privacy;
+use crate::runner::Duty;
+
+/// How long a leader without keys waits for another member to take over.
+const HANDOVER: Duration = Duration::from_secs(3);
+
+/// The rows with which a new cluster is founded: its keys, if this node has a root key.
+pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
+    let (mut stored, mut visit) = (shard.look(keys::read)?, shard.look(visit::read)?);
+    let mut mutation = Mutation::default();
+    if shard.keys.root().is_ok() {
+        propose_first(shard, &mut stored.value).await?;
+        stored.value.keys = std::mem::take(&mut stored.value.proposed);
+        stored.value.resealed = true;
+        mutation = stored.mutation();
+    }
+    visit.value = visit::Visit::of_nothing(stored.value.current());
+    mutation.extend(visit.mutation());
+    Ok(mutation)
+}
+
+async fn propose_first(shard: &Shard, stored: &mut Keys) -> Result<(), Failure> {
+    let proposed = propose(shard, stored, &v1::RotateKeysRequest::default()).await;
+    let why = proposed
+        .as_ref()
+        .err()
+        .map(|failure| failure.clone().for_node().message().to_owned());
+    shard.keys.note_problem(why);
+    proposed
+}
+
+/// The failure of a leader whose root key does not work.
+pub(super) fn unusable(why: String) -> Failure {
+    Failure::new(
+        Reason::RootKeyMissing,
+        format!("the leader cannot use the root key: {why}"),
+    )
+}
+
+/// Proposes the keys, wrapped by the newest root key. `wanted` says which of them are new.
+async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
+    let root = shard.keys.root().map_err(unusable)?;
+    stored.generation += 1;
+    let mut all = stored.keys.clone();
+    let mut plain: Vec<DataKey> = all
+        .iter()
+        .map(|key| shard.keys.get(stored, key.key_id()))
+        .collect::<Result<_, _>>()?;
+    let create_time_ms = shard.wall().0;
+    // A rotation that replaces a waiting one must not keep a receipt key that may be stolen.
+    if !all.is_empty() && (wanted.receipt_key || !stored.proposed_verifier_key.is_empty()) {
+        let key = shard.keys.new_receipt_key();
+        stored.proposed_verifier_key = key.verifier_key();
+        (all[0].create_time_ms, plain[0]) = (create_time_ms, key.seed().clone());
+    }
+    let mut add = |id: u32, key: DataKey| {
+        all.push(WrappedKey {
+            id,
+            create_time_ms,
+            ..WrappedKey::default()
+        });
+        plain.push(key);
+    };
+    if stored.keys.is_empty() {
+        let key = shard.keys.new_receipt_key();
+        stored.verifier_key = key.verifier_key();
+        add(RECEIPT_KEY.into(), key.seed().clone());
+    }
+    if stored.keys.is_empty() || !wanted.root_only {
+        let id = stored.id_of_generation();
+        if stored.keys.iter().any(|key| key.id == id) {
+            let why =
+                "the id of the next data key is still in use; rotate once with `root_only`, which skips it";
+            return Err(Failure::new(Reason::LimitExceeded, why));
+        }
+        add(id, DataKey::random());
+    }
+    let wrapped = root
+        .wrap(&plain)
+        .await
+        .map_err(|error| unusable(error.to_string()))?;
+    for (key, wrapped) in all.iter_mut().zip(wrapped) {
+        (key.root_key, key.wrapped) = (wrapped.root_key, wrapped.bytes.into());
+    }
+    stored.proposed = all;
+    Ok(())
+}
+
+/// Begins a rotation, and returns its generation.
+pub async fn rotate(writer: &Writer, request: &v1::RotateKeysRequest) -> Result<u64, Failure> {
+    let term = proposal::leading(&writer.shard)?;
+    let mut stored = writer.shard.look(keys::read)?;
+    if stored.value.giving_up {
+        return Err(unusable(
+            "the secrets are being given up; rotate when `holdfast key status` shows the end".into(),
+        ));
+    }
+    if !request.root_key_lost
+        && !stored.value.keys.is_empty()
+        && let Err(why) = writer.shard.keys.unwrap(&stored.value.keys).await
+    {
+        let why =
+            format!("the leader's root key does not open the present keys, so nothing was changed: {why}");
+        return Err(Failure::new(Reason::RootKeyMissing, why));
+    }
+    propose(&writer.shard, &mut stored.value, request).await?;
+    store(writer, &stored, term).await
+}
+
+/// Stores keys that a caller has asked for, and returns their generation.
+pub(super) async fn store(writer: &Writer, stored: &Record<Keys>, term: u64) -> Result<u64, Failure> {
+    match writer.mutate(stored.mutation(), term).await? {
+        true => Ok(stored.value.generation),
+        false => Err(Failure::new(
+            Reason::Contention,
+            "the keys have just changed; try again",
+        )),
+    }
+}
+
+/// The leader's duty: gives a cluster its first keys, lets proposed ones take effect, and makes way
+/// for another leader if it lacks them.
+pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+    let shard = &privacy.shard;
+    let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
+    if stored.value.giving_up {
+        return super::giving_up::lead(duty).await;
+    }
+    let is_founded = shard.look(|view| realm::read(view, realms::DEFAULT))?.is_some();
+    if stored.stamp.is_none() && is_founded && privacy.has_level() && shard.keys.root().is_ok() {
+        propose_first(shard, &mut stored.value).await?;
+        return privacy.writer.mutate(stored.mutation(), term).await.map(drop);
+    }
+    let is_stuck = shard.keys.is_locked(&stored.value) && shard.keys.opened().problem.is_some();
+    if stored.value.proposed.is_empty() && !is_stuck {
+        return Ok(());
+    }
+    let Some(members) = privacy.of_all_members().await else {
+        return Ok(());
+    };
+    let able = members.iter().filter(|member| {
+        member
+            .privacy
+            .as_ref()
+            .is_some_and(|one| one.key_generation >= stored.value.generation)
+    });
+    let able: Vec<u64> = able.map(|member| member.node_id).collect();
+    if is_stuck {
+        // If no member has the keys, this one stays, because accounts can still be changed.
+        for other in able {
+            reached!("keys.leadership-handed-over");
+            if shard
+                .group
+                .transfer_leadership(Some(other), &[], Instant::now() + HANDOVER)
+                .await
+                .is_ok()
+            {
+                break;
+            }
+        }
+    } else if able.len() == members.len() || planted!("keys-used-before-all-have-them") {
+        let switch = switch(shard, stored)?;
+        privacy.writer.mutate(switch, term).await?;
+        reached!("keys.switched");
+    }
+    Ok(())
+}
+
+/// The mutation with which the proposed keys take effect.
+fn switch(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
+    let before = stored.value.current();
+    let verifier_key = std::mem::take(&mut stored.value.proposed_verifier_key);
+    if !verifier_key.is_empty() {
+        if shard.keys.is_inherited(&stored.value) {
+            let derived = shard.keys.signer(&stored.value)?.verifier_key();
+            stored.value.replace_verifier_key(derived);
+        }
+        stored.value.replace_verifier_key(verifier_key);
+    }
+    stored.value.keys = std::mem::take(&mut stored.value.proposed);
+    stored.value.resealed &= stored.value.current() == before;
+    let mut mutation = stored.mutation();
+    // The files still have the keys under the earlier root key. After a new data key, the end of
+    // the visit asks for the pass.
+    if stored.value.resealed {
+        mutation.extend(shard.look(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
+    }
+    Ok(mutation)
+}

@@ -1,0 +1,217 @@
+//! The leader copies the ledger of erasures out of the cluster, and keeps that copy whole. It also
+//! looks whether the backups still have what was erased, and whether a restore has missed erasures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessors};
+use holdfast_markers::{crash_point, reached};
+use holdfast_node_shard::realms;
+use holdfast_node_write::proposal;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::ledger::{self, Order, Stages};
+use holdfast_storage::schema::realm;
+use holdfast_types::Feature;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{Privacy, Stage, advance};
+use crate::TICK;
+use crate::backups::read_key;
+
+/// The longest pause after a copy that has failed.
+const RETRY: Duration = Duration::from_secs(10);
+/// The backups are examined once in this many intervals, and whenever more has become clean or
+/// the ledger was repaired.
+const INTERVALS_PER_LOOK: u32 = 20;
+
+/// Runs while the node does, if there is a place for the ledger.
+pub async fn keep(privacy: Arc<Privacy>) {
+    let config = &privacy.shard.node.config;
+    let Some(name) = config.ledger_place() else { return };
+    let interval = config.ledger_interval();
+    let (mut place, mut keeper, mut pause) = (None, Keeper::every(interval), interval);
+    let (mut predecessors, mut replaced_by) = (Predecessors::default(), String::new());
+    // When the ledger was copied last, and the number that was asked for then.
+    let mut copied: Option<(Instant, u64)> = None;
+    // The same for the backups and the number that was clean.
+    let mut examined: Option<(Instant, u64)> = None;
+    let is_due = |last: Option<(Instant, u64)>, number, pause| {
+        last.is_none_or(|(at, then)| then != number || at.elapsed() >= pause)
+    };
+    loop {
+        tokio::time::sleep(TICK).await;
+        let Ok(stages) = privacy.stages() else { return };
+        let is_founded = matches!(
+            privacy.shard.look(|view| realm::read(view, realms::DEFAULT)),
+            Ok(Some(_))
+        );
+        if proposal::leading(&privacy.shard).is_err() || !privacy.has_level() || !is_founded {
+            (copied, examined, keeper) = (None, None, Keeper::every(interval));
+            continue;
+        }
+        // The restore that has set a fence waits for the next copy.
+        if !is_due(copied, stages.asked, pause) && stages.replaced_by == replaced_by {
+            continue;
+        }
+        stages.replaced_by.clone_into(&mut replaced_by);
+        copied = Some((Instant::now(), stages.asked));
+        let opened = place
+            .take()
+            .map_or_else(|| Place::open(name).map(|place| place.briefly()), Ok);
+        let result = match opened {
+            Ok(opened) => copy(&privacy, place.insert(opened), &mut keeper).await,
+            Err(error) => Err(error),
+        };
+        pause = if result.is_ok() {
+            interval
+        } else {
+            interval.min(RETRY)
+        };
+        report(&privacy, result.as_ref().err());
+        if report_repairs(&mut keeper) {
+            // The place may be another one than at the last look, as after a late mount.
+            examined = None;
+        }
+        let (Some(place), Ok(())) = (&place, result) else {
+            continue;
+        };
+        if let Err(error) = look_back(&privacy, place, &stages, &mut predecessors).await {
+            tracing::warn!(%error, "the ledgers of the clusters before this one cannot be checked");
+        }
+        if config.backup.is_some()
+            && stages.clean > 0
+            && is_due(examined, stages.clean, interval * INTERVALS_PER_LOOK)
+        {
+            examined = Some((Instant::now(), stages.clean));
+            let why = settle(&privacy, place, &stages).await.err();
+            privacy.note(
+                Stage::Final,
+                why.map(|why| format!("no more erasures become final: {why}")),
+            );
+        }
+    }
+}
+
+/// Raises or ends the alarm about the ledger.
+fn report(privacy: &Privacy, error: Option<&BackupError>) {
+    let is_behind = |view: &dyn View| Ok(ledger::last(view)? > ledger::stages(view)?.value.recorded);
+    let why = match error {
+        None => None,
+        Some(
+            error @ (BackupError::Erasures(_)
+            | BackupError::OtherFounding { .. }
+            | BackupError::OfOriginal { .. }),
+        ) => Some(error.to_string()),
+        Some(error) if privacy.shard.look(is_behind).unwrap_or(true) => Some(format!(
+            "the ledger of erasures cannot be written, so a restore would undo the newest ones: {error}"
+        )),
+        // BACKUP_FAILS reports an outage of the same place, if it lasts.
+        Some(error) if privacy.shard.node.config.backup.is_some() => {
+            return tracing::warn!(%error, "the ledger of erasures cannot be checked");
+        }
+        Some(error) => Some(format!("the ledger of erasures cannot be checked: {error}")),
+    };
+    privacy.note(Stage::Recorded, why);
+}
+
+async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(), BackupError> {
+    let shard = &privacy.shard;
+    let key = shard.node.config.ledger_key_file().map(read_key).transpose()?;
+    let is_reserved = shard.check_place(place).await?;
+    // The view is at least as new as this time.
+    let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
+    let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
+    let copied = keeper.copy(&ledger, &*view, log_clock, key.as_ref()).await;
+    drop(view);
+    if copied.is_ok() {
+        crash_point!("erasure.ledger-stored").await;
+    }
+    let has_level = shard.has(Feature::RequestsInLedger);
+    let noted = advance(&privacy.writer, |stages| {
+        if let Ok(last) = copied {
+            stages.recorded = stages.recorded.max(last);
+            stages.is_kept |= has_level;
+        } else if let Some(lost) = keeper.first_lost() {
+            // No receipt may call these entries recorded until they are back.
+            stages.recorded = stages.recorded.min(lost - 1);
+        }
+    });
+    // If this fails, the next copy records it.
+    drop(noted.await);
+    copied?;
+    // With scheduled backups, the archiver reserves the place after it has compared the log.
+    if !is_reserved && shard.node.config.backup.is_none() {
+        shard.reserve_place(place).await?;
+    }
+    Ok(())
+}
+
+/// Logs what the last copy has written again. Returns whether there was any.
+fn report_repairs(keeper: &mut Keeper) -> bool {
+    let repaired = keeper.take_repaired();
+    for (first, last) in &repaired {
+        tracing::warn!(
+            first,
+            last,
+            "entries of the ledger of erasures were lost or damaged, and were written again"
+        );
+    }
+    !repaired.is_empty()
+}
+
+/// Raises an alarm if a related cluster has gone on erasing after the restore of this one.
+async fn look_back(
+    privacy: &Privacy,
+    place: &Place,
+    stages: &Stages,
+    predecessors: &mut Predecessors,
+) -> Result<(), BackupError> {
+    let key = privacy
+        .shard
+        .node
+        .config
+        .ledger_key_file()
+        .map(read_key)
+        .transpose()?;
+    let keys = Keys {
+        keys: Vec::from_iter(key),
+        allow_unencrypted: true,
+    };
+    let why = predecessors.with_news(place, stages, &keys).await?.map(|old| {
+        format!(
+            "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored. \
+             This cluster lacks those changes. Stop both, and run `holdfast recover --replace --erasures-of {old}` \
+             on the directory of this cluster's leader. A copy for tests needs a place of its own instead"
+        )
+    });
+    privacy.note(Stage::Repeated, why);
+    Ok(())
+}
+
+/// Makes the clean erasures final whose orders are older than all that the place has. Takes that
+/// back if older data has appeared there.
+async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
+    let cluster_id = privacy.shard.node.cluster_id().to_string();
+    let found = Holdings::read(place, &cluster_id)
+        .await
+        .map_err(|error| error.to_string())?;
+    let clean = stages.orders.iter().filter(|order| order.number <= stages.clean);
+    let (past, open): (Vec<&Order>, Vec<&Order>) = clean.partition(|order| order.log_index <= found.oldest);
+    let settled = past.last().map_or(0, |order| order.number);
+    let is_contradicted = open.first().is_some_and(|order| order.number <= stages.settled);
+    if is_contradicted {
+        tracing::warn!(
+            "the backup place may have data from before erasures that receipts have called final; they no longer do"
+        );
+    } else if settled > stages.settled && found.doubt.is_none() {
+        reached!("erasure.final");
+    } else {
+        let is_waiting = stages.clean > stages.settled;
+        return found.doubt.filter(|_| is_waiting).map_or(Ok(()), Err);
+    }
+    let stored = advance(&privacy.writer, |stages| stages.settled = settled).await;
+    stored
+        .map(drop)
+        .map_err(|failure| Status::from(failure).message().to_owned())
+}

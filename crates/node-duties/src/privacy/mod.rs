@@ -1,0 +1,226 @@
+//! The duties that finish erasures and keep secrets sealed.
+//!
+//! A purge deletes rows and adds an entry to the ledger. The leader copies the entry out of the
+//! cluster (`ledger`). In `rounds`, it deletes what is left in the state, and then orders a `pass`,
+//! in which each member rewrites its files. `root_key` opens the keys, `keys` rotates them, and
+//! `giving_up` replaces lost ones. `visit` seals older rows and deletes expired hashes, and
+//! `retaining` applies the rules for retention.
+
+pub mod giving_up;
+pub mod keys;
+pub mod ledger;
+pub mod pass;
+pub mod retaining;
+pub mod root_key;
+pub mod rounds;
+pub mod visit;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_backup::time_text;
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::{ERASURE_UNCLEAN_SECONDS, SECRETS_SEALED};
+use holdfast_node_members::overviews;
+use holdfast_node_shard::Shard;
+use holdfast_node_write::Writer;
+use holdfast_node_write::change::{Basis, Decision};
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::{self, ledger::Stages};
+use holdfast_types::{Feature, Millis};
+use holdfast_wire::convert::time;
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+
+/// An erasure must have left all files by this age.
+const LATE_MS: u64 = 3 * 86_400_000;
+
+/// What these duties share, and what they wait for.
+pub struct Privacy {
+    shard: Arc<Shard>,
+    writer: Arc<Writer>,
+    pass: Mutex<Passing>,
+    obstacles: Mutex<BTreeMap<Stage, String>>,
+}
+
+/// This node's pass.
+#[derive(Debug, Clone, Default)]
+struct Passing {
+    ratio: Option<f64>,
+    obstacle: Option<String>,
+}
+
+/// What the leader works towards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    /// The erasures of the cluster that this one was restored from.
+    Repeated,
+    Recorded,
+    Ordered,
+    Clean,
+    Final,
+}
+
+impl Privacy {
+    pub fn new(writer: &Arc<Writer>) -> Self {
+        Privacy {
+            shard: writer.shard.clone(),
+            writer: writer.clone(),
+            pass: Mutex::default(),
+            obstacles: Mutex::default(),
+        }
+    }
+
+    fn has_level(&self) -> bool {
+        self.shard.has(Feature::Erasures)
+    }
+
+    fn stages(&self) -> Result<Stages, Failure> {
+        Ok(self.shard.look(schema::ledger::stages)?.value)
+    }
+
+    fn note(&self, stage: Stage, obstacle: Option<String>) {
+        let mut all = self.obstacles.lock();
+        match obstacle {
+            Some(why) => all.insert(stage, why),
+            None => all.remove(&stage),
+        };
+    }
+
+    /// A former leader's obstacles are out of date.
+    fn obstacles(&self) -> BTreeMap<Stage, String> {
+        let mut all = self.obstacles.lock();
+        if !self.shard.leadership().is_me {
+            all.clear();
+        }
+        all.clone()
+    }
+
+    /// What this node reports.
+    pub fn of_this_node(&self) -> v1::NodePrivacy {
+        let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.opened());
+        v1::NodePrivacy {
+            clean_number: self.shard.group.cleaned(),
+            pass_ratio: pass.ratio,
+            pass_obstacle: pass.obstacle.unwrap_or_default(),
+            leader_obstacles: self.obstacles().into_values().collect(),
+            oldest_unclean_time: self.oldest_unclean().map(time::timestamp),
+            key_generation: keys.generation,
+            key_problem: keys.concern().unwrap_or_default(),
+            keys_in_memory: self.shard.look(schema::keys::read).is_ok_and(|stored| {
+                !stored.value.keys.is_empty() && !self.shard.keys.is_locked(&stored.value)
+            }),
+        }
+    }
+
+    /// What all members report, sorted by id.
+    pub async fn of_members(&self) -> Vec<v1::MemberPrivacy> {
+        let others = overviews::of_others(&self.shard, Deadline::after(Duration::from_secs(3)), false).await;
+        let others = others.into_iter().map(|other| v1::MemberPrivacy {
+            node_id: other.node_id,
+            privacy: other.status.and_then(|status| status.privacy),
+            error: other.error,
+        });
+        let own = v1::MemberPrivacy {
+            node_id: self.shard.node.id(),
+            error: String::new(),
+            privacy: Some(self.of_this_node()),
+        };
+        let mut all: Vec<_> = others.chain([own]).collect();
+        all.sort_by_key(|member| member.node_id);
+        all
+    }
+
+    /// The same, for a decision about all members. `None`: the members have changed in between.
+    async fn of_all_members(&self) -> Option<Vec<v1::MemberPrivacy>> {
+        let all = self.of_members().await;
+        let asked = all.iter().map(|member| member.node_id);
+        asked.eq(self.shard.group.members().into_keys()).then_some(all)
+    }
+
+    /// When the oldest erasure took effect that is still in the files of a member.
+    fn oldest_unclean(&self) -> Option<Millis> {
+        let next = self.stages().ok()?.clean + 1;
+        // The audit family is read only if there is such an entry.
+        let read = |view: &dyn View| match schema::ledger::last(view)? >= next {
+            true => schema::ledger::entry(view, next),
+            false => Ok(None),
+        };
+        Some(self.shard.look(read).ok()??.stamp.millis())
+    }
+
+    /// Sets the gauges, and returns what an operator should look at.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let mut found = Vec::new();
+        let mut raise = |kind, what| {
+            found.push(Condition {
+                kind,
+                member: None,
+                what,
+            })
+        };
+        let oldest = self.oldest_unclean();
+        let age_ms = oldest.map_or(0, |oldest| self.shard.wall().0.saturating_sub(oldest.0));
+        metrics::gauge!(ERASURE_UNCLEAN_SECONDS).set(Duration::from_millis(age_ms).as_secs_f64());
+        let mut obstacles = self.obstacles();
+        obstacles.remove(&Stage::Final);
+        if let Some(oldest) = oldest.filter(|_| age_ms > LATE_MS) {
+            let first = format!(
+                "what was erased at {} is still in the files of a member",
+                time_text(oldest)
+            );
+            let all = [first]
+                .into_iter()
+                .chain(self.pass.lock().obstacle.clone())
+                .chain(obstacles.into_values());
+            raise(v1::AlarmKind::ErasureLate, all.collect::<Vec<_>>().join("; "));
+        } else {
+            obstacles.retain(|stage, _| *stage <= Stage::Recorded);
+            if !obstacles.is_empty() {
+                raise(
+                    v1::AlarmKind::ErasureLate,
+                    Vec::from_iter(obstacles.into_values()).join("; "),
+                );
+            }
+        }
+        let stored = self
+            .shard
+            .look(schema::keys::read)
+            .map(|stored| stored.value)
+            .unwrap_or_default();
+        metrics::gauge!(SECRETS_SEALED).set(f64::from(u8::from(stored.resealed)));
+        if let Some(why) = self.shard.keys.opened().concern() {
+            raise(v1::AlarmKind::RootKeyUnavailable, why);
+        }
+        if stored.keys.is_empty() && self.shard.look(schema::keys::has_secrets).unwrap_or_default() {
+            let advice = match (self.has_level(), self.shard.keys.root().is_ok()) {
+                (_, false) => "make one with `holdfast key create`, and name it in [root_key] on every node",
+                (false, true) => "they are sealed once the upgrade is final",
+                (true, true) => "they are sealed once every member has the root key",
+            };
+            raise(
+                v1::AlarmKind::SecretsNotSealed,
+                format!("no key protects the stored secrets; {advice}"),
+            );
+        }
+        found
+    }
+}
+
+/// Changes the stages. Returns the log index at which they are so.
+pub async fn advance(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u64, Failure> {
+    let changed = writer.change("the stages of erasures", Basis::Applied, |view| {
+        let mut stages =
+            schema::ledger::stages(&**view).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
+        let before = stages.value.clone();
+        change(&mut stages.value);
+        Ok(match stages.value == before {
+            true => Decision::keep(()),
+            false => Decision::write(stages.mutation(), ()),
+        })
+    });
+    Ok(changed.await?.index)
+}

@@ -1,0 +1,92 @@
+//! A member's pass: deletes its Raft log up to the leader's order, and rewrites its files
+//! ([`holdfast_storage::rewriting`]). After a restart, an unfinished pass begins again.
+
+use std::time::Duration;
+
+use holdfast_markers::{crash_point, planted};
+use holdfast_node_base::failure::Failure;
+use holdfast_storage::rewriting::{Pass, Progress};
+use holdfast_storage::schema::ledger::Order;
+use tokio::time::Instant;
+
+use super::{Passing, Privacy};
+use crate::TICK;
+use crate::runner::Duty;
+
+/// The pause between two looks at an obstacle.
+const PAUSE: Duration = Duration::from_millis(250);
+/// A pass that is not urgent is spread over this time, unless the store is small.
+const SPREAD: Duration = Duration::from_secs(12 * 3_600);
+const BYTES_PER_SECOND_MIN: f64 = 20e6;
+
+/// Makes a pass if the applied state has a new order.
+pub async fn round(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+    let order = privacy.stages()?.order();
+    if order.number <= privacy.shard.group.cleaned() {
+        return Ok(());
+    }
+    let made = make(privacy, duty, order).await;
+    *privacy.pass.lock() = Passing::default();
+    made
+}
+
+async fn make(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failure> {
+    let shard = &privacy.shard;
+    let failed = |error| shard.stop_on_unreadable_row(&error);
+    let note = |ratio: f64, obstacle: Option<String>| {
+        *privacy.pass.lock() = Passing {
+            ratio: Some(ratio),
+            obstacle,
+        }
+    };
+    while let Err(kept) = shard.group.purge_log_through(order.log_index)
+        && !planted!("pass-skips-the-log")
+    {
+        note(0.0, Some(kept.to_string()));
+        duty.rest(PAUSE).await;
+    }
+    let (mut pass, began, mut ratio) = (
+        Pass::begin(shard.engine.clone()).map_err(failed)?,
+        Instant::now(),
+        0.0,
+    );
+    note(ratio, None);
+    loop {
+        let turn = duty.turn().await;
+        let Some(progress) = pass.step().await.map_err(failed)? else {
+            break;
+        };
+        drop(turn);
+        match progress {
+            Progress::Waiting(obstacle) => {
+                note(ratio, Some(obstacle.to_string()));
+                duty.rest(PAUSE).await;
+            }
+            Progress::Rewriting {
+                done_bytes,
+                total_bytes,
+            } => {
+                ratio = (done_bytes as f64 / total_bytes.max(1) as f64).min(1.0);
+                note(ratio, None);
+                duty.stepped(Some(ratio));
+                let due = began
+                    + SPREAD
+                        .mul_f64(ratio)
+                        .min(Duration::from_secs_f64(done_bytes as f64 / BYTES_PER_SECOND_MIN));
+                while Instant::now() < due && privacy.stages()?.asked <= shard.group.cleaned() {
+                    duty.rest(due.saturating_duration_since(Instant::now()).min(TICK))
+                        .await;
+                }
+            }
+        }
+        crash_point!("pass.step-taken").await;
+    }
+    shard.group.set_cleaned(order.number).await.map_err(failed)?;
+    let seconds = began.elapsed().as_secs();
+    tracing::info!(
+        number = order.number,
+        seconds,
+        "this node has removed erased data from its files"
+    );
+    Ok(())
+}

@@ -1,0 +1,242 @@
+//! Applies the realms' rules for retention: once a day, and after the realm has changed.
+//!
+//! The accounts of a step count against the daily limits before they are changed. So no failure
+//! lets the rules exceed them. Once all limits are reached, the visit stops before the next account
+//! that is due, and the next day goes on there.
+//!
+//! The stored position passes accounts only after they are changed. So a new leader skips none.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{self as accounts, Expired, Operation, Versioned};
+use holdfast_machine::Mutation;
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::RETENTION_CHANGES_TOTAL;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::retaining::{self, Retaining};
+use holdfast_storage::schema::{self, Record, RowView};
+use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
+
+use crate::runner::{Duty, Input, Step};
+use crate::{all_realms, ratio_before, tidying};
+
+const DAY_MS: u64 = 86_400_000;
+/// The most accounts that a step examines, and the most that it changes.
+const EXAMINED_MAX: usize = 4_096;
+const CHANGED_MAX: usize = 32;
+/// The position is stored after this many steps that change nothing.
+const UNSTORED_STEPS_MAX: u32 = 100;
+
+/// What rules would do to some accounts.
+#[derive(Default)]
+pub struct Found {
+    pub expired: Vec<(AccountId, Expired)>,
+    pub examined: usize,
+    /// The last account examined. `None`: there are no more.
+    pub last: Option<AccountId>,
+}
+
+/// Examines the accounts after this one, until `found_max` of them have something that has expired.
+pub fn find(
+    rows: &RowView,
+    rules: &Retention,
+    sure_time: Millis,
+    after: Option<&AccountId>,
+    found_max: usize,
+) -> Result<Found, EngineError> {
+    let mut found = Found::default();
+    for account in schema::account::accounts_after(rows.stored(), rows.realm(), after) {
+        let account = account?;
+        let expired = accounts::expired(rows, rules, &account, sure_time)?;
+        found
+            .expired
+            .extend(expired.map(|expired| (account.value.id.clone(), expired)));
+        found.examined += 1;
+        if found.examined >= EXAMINED_MAX || found.expired.len() >= found_max {
+            found.last = Some(account.value.id);
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Applies what is due in all realms.
+pub async fn lead(duty: &Duty) -> Result<(), Failure> {
+    for realm in all_realms(&duty.shard)?
+        .into_iter()
+        .filter(|realm| is_ruled(&realm.value))
+    {
+        let number = realm.value.number;
+        let scanned = duty
+            .scan(None, move |input, unstored| step(input, number, unstored))
+            .await;
+        duty.note(scanned.map(drop));
+    }
+    Ok(())
+}
+
+fn is_ruled(realm: &Realm) -> bool {
+    realm.deletion.is_none() && realm.config.mirrored().is_none() && realm.config.retention.has_rules()
+}
+
+/// Progress that the realm's row does not have yet.
+#[derive(Clone)]
+enum Unstored {
+    /// That of this many steps which have only read.
+    Read(Retaining, u32),
+    /// That of a step which has changed accounts.
+    Changed(Retaining),
+}
+
+fn step(
+    input: &Input,
+    number: RealmNumber,
+    unstored: &mut Option<Unstored>,
+) -> Result<Option<Step>, EngineError> {
+    let (view, sure_time) = (&*input.view, input.sure_time);
+    let is_paused = sure_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
+    let realm = schema::realm::read(view, number)?;
+    let Some(realm) = realm
+        .filter(|realm| is_ruled(&realm.value) && !is_paused)
+        .map(Arc::new)
+    else {
+        return Ok(None);
+    };
+    let mut row = retaining::read(view, number)?;
+    let (mut progress, steps) = match unstored.take() {
+        None => (row.value.clone(), 0),
+        Some(Unstored::Read(progress, steps)) => (progress, steps),
+        Some(Unstored::Changed(progress)) => {
+            row.value = progress;
+            return Ok(Some(Step::write(stored(&row, &realm))));
+        }
+    };
+    let (rules, day) = (&realm.value.config.retention, sure_time.0 / DAY_MS);
+    // Release 0.3.0 does not know of backlogs.
+    let has_backlog = input.state.has(Feature::IdleTime);
+    if (progress.day, progress.revision) == (day, realm.value.revision) {
+        let is_stopped = is_spent(rules, &progress) && (progress.is_behind || !has_backlog);
+        if is_stopped || progress.last_account.is_empty() {
+            return Ok(None);
+        }
+    } else {
+        begin(&mut progress, day, realm.value.revision);
+    }
+    let before = progress.last_account.clone();
+    let chosen = choose(
+        &RowView::new(input.view.clone(), realm.clone()),
+        sure_time,
+        &mut progress,
+    )?;
+    progress.is_behind &= has_backlog;
+    let last = AccountId::new(progress.last_account.clone()).ok();
+    let ratio = last.as_ref().map_or(1.0, |last| ratio_before(&realm.value, last));
+    // Apart from the position, the stored row must stay true.
+    row.value.last_account.clone_from(&progress.last_account);
+    if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
+        *unstored = Some(Unstored::Read(progress, steps + 1));
+        return Ok(Some(Step::default().reaching(ratio)));
+    }
+    if !chosen.is_empty() {
+        *unstored = Some(Unstored::Changed(progress.clone()));
+        go_back(&mut progress, before);
+    }
+    row.value = progress;
+    let request = |(account, change)| {
+        reached!("retention.applied");
+        tidying::request(number, &account, Operation::Privacy(change), "")
+    };
+    Ok(Some(Step {
+        mutation: stored(&row, &realm),
+        requests: chosen.into_iter().map(request).collect(),
+        counter: Some(RETENTION_CHANGES_TOTAL),
+        ratio: Some(ratio),
+    }))
+}
+
+/// Begins a new day, or the visit for a new revision of the realm.
+fn begin(progress: &mut Retaining, day: u64, revision: u64) {
+    if progress.day != day {
+        (progress.changed, progress.attribute_removals) = (0, 0);
+    }
+    if progress.revision != revision {
+        progress.last_account.clear();
+    }
+    (progress.day, progress.revision, progress.is_behind) = (day, revision, false);
+}
+
+/// Returns to an earlier position, and keeps the counts.
+fn go_back(progress: &mut Retaining, position: String) {
+    // With the realm's revision, an empty position would mean that the visit is complete.
+    if position.is_empty() {
+        progress.revision = 0;
+    }
+    progress.last_account = position;
+}
+
+fn stored(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutation {
+    let mut mutation = row.mutation();
+    mutation.guards.push(schema::realm::guard(realm));
+    mutation
+}
+
+/// Whether the limits allow no more changes on this day.
+fn is_spent(rules: &Retention, progress: &Retaining) -> bool {
+    let has_room = progress.changed < rules.accounts_per_day_max;
+    let may_remove = match rules.attribute_removals_per_day_max {
+        0 => has_room,
+        limit => progress.attribute_removals < limit,
+    };
+    let may_delete = has_room && rules.inactive_ms.is_some();
+    !may_delete && (!may_remove || rules.attributes_ms.is_empty())
+}
+
+/// Counts a change, if its limit allows it.
+fn count(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
+    let (used, limit) = match (change, rules.attribute_removals_per_day_max) {
+        (accounts::Privacy::ExpireAttributes, limit @ 1..) => (&mut progress.attribute_removals, limit),
+        _ => (&mut progress.changed, rules.accounts_per_day_max),
+    };
+    let has_room = *used < limit;
+    *used += u64::from(has_room);
+    progress.is_behind |= !has_room;
+    has_room
+}
+
+/// Chooses and counts the changes of the next step.
+fn choose(
+    rows: &RowView,
+    sure_time: Millis,
+    progress: &mut Retaining,
+) -> Result<Vec<(AccountId, accounts::Privacy)>, EngineError> {
+    let (rules, mut chosen) = (&rows.realm().config.retention, Vec::new());
+    let after = AccountId::new(progress.last_account.clone()).ok();
+    let all = schema::account::accounts_after(rows.stored(), rows.realm(), after.as_ref());
+    for (examined, account) in (1..).zip(all) {
+        let account = account?;
+        if let Some(expired) = accounts::expired(rows, rules, &account, sure_time)? {
+            if is_spent(rules, progress) {
+                progress.is_behind = true;
+                return Ok(chosen);
+            }
+            // An account whose deletion has to wait still loses its attributes in time.
+            let has_attributes = !accounts::expired_attributes(rules, &account.value, sure_time).is_empty();
+            let due = [
+                matches!(expired, Expired::Account(_)).then_some(accounts::Privacy::Retain),
+                has_attributes.then_some(accounts::Privacy::ExpireAttributes),
+            ];
+            let change = due
+                .into_iter()
+                .flatten()
+                .find(|change| count(rules, progress, change));
+            chosen.extend(change.map(|change| (account.value.id.clone(), change)));
+        }
+        account.value.id.as_str().clone_into(&mut progress.last_account);
+        if examined >= EXAMINED_MAX || chosen.len() >= CHANGED_MAX {
+            return Ok(chosen);
+        }
+    }
+    progress.last_account.clear();
+    Ok(chosen)
+}

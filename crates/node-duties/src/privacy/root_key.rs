@@ -1,0 +1,72 @@
+//! What each node does with its root key: it opens new keys, checks that it could still start, and
+//! renews its token.
+//!
+//! A node serves without its root key, so only the check shows a loss while the keys in memory can
+//! still be saved.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_keys::Token;
+use holdfast_node_shard::Shard;
+use holdfast_storage::schema::keys;
+use tokio::time::{Instant, sleep};
+
+use crate::TICK;
+
+/// The pause after the root key could not be used.
+const RETRY: Duration = Duration::from_secs(3);
+/// The longest pause between two renewals. The file may get a token with a shorter life.
+const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Opens the keys that the applied state has, as long as the node runs.
+pub async fn keep_open(shard: Arc<Shard>) {
+    let mut checked = Instant::now();
+    while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.look(keys::read)) {
+        shard.keys.open(&stored.value).await;
+        if shard
+            .keys
+            .root()
+            .is_ok_and(|root| checked.elapsed() >= root.check_every())
+        {
+            shard.keys.check(&stored.value).await;
+            checked = Instant::now();
+        }
+        if stored.stamp.is_none() && shard.keys.root().is_ok() {
+            // The keys of a new cluster are used at once.
+            let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
+        } else if shard.keys.opened().problem.is_some() {
+            sleep(RETRY).await;
+        } else {
+            sleep(TICK).await;
+        }
+    }
+}
+
+/// Renews the tokens of transit servers. Ends at once if there are none.
+pub async fn keep_tokens(shard: Arc<Shard>) {
+    let Ok(root) = shard.keys.root() else { return };
+    let mut logged = Vec::new();
+    loop {
+        let renewed = root.renew_tokens().await;
+        if renewed.is_empty() {
+            return;
+        }
+        // A token that does not work fails the check, which raises the alarm.
+        let errors: Vec<_> = renewed.iter().filter_map(|one| one.clone().err()).collect();
+        for error in errors.iter().filter(|error| !logged.contains(*error)) {
+            tracing::warn!(%error, "this node does not know when its token ends, and keeps trying");
+        }
+        let warning = renewed.iter().flatten().find_map(Token::warning);
+        let is_fine = errors.is_empty() && warning.is_none();
+        shard.keys.note_token_warning(warning);
+        let pause_max = if is_fine { RENEWAL_PAUSE_MAX } else { RETRY };
+        let pause = renewed
+            .iter()
+            .flatten()
+            .filter_map(Token::renew_after)
+            .fold(pause_max, Duration::min);
+        logged = errors;
+        sleep(pause).await;
+    }
+}

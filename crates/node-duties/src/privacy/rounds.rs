@@ -1,0 +1,123 @@
+//! The leader's part in removing erased data from the files.
+//!
+//! A *round* takes all erasures so far. It waits until their items are gone, deletes the text about
+//! them from both logs, and orders a pass. They are *clean* once every member reports that pass. A
+//! member that is down delays this, but not the later rounds of the others.
+
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_write::proposal;
+use holdfast_storage::schema;
+use holdfast_storage::schema::ledger::{self, Order};
+use holdfast_storage::schema::redaction::{self, Progress};
+use holdfast_wire::v1;
+
+use super::{Privacy, Stage, advance};
+use crate::TICK;
+use crate::runner::{Duty, Step};
+
+/// The most orders that are remembered until they are final.
+const ORDERS_MAX: usize = 400;
+
+/// Makes a round if one is due.
+pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+    let (shard, stages) = (&privacy.shard, privacy.stages()?);
+    let number = shard.look(ledger::last)?;
+    let ordered = stages.order().number;
+    if number <= ordered {
+        return Ok(());
+    }
+    let log_clock = || shard.group.state().stamp.millis();
+    let time_of = |number| {
+        shard.look(|view| {
+            let stamp = ledger::entry(view, number)?.map(|entry| entry.stamp);
+            Ok(schema::clock::corrections(view)?.time_of(stamp.unwrap_or_default()))
+        })
+    };
+    if stages.asked <= ordered
+        && log_clock() < time_of(ordered + 1)?.plus(shard.node.config.erasure.pass_after_s * 1_000)
+    {
+        return Ok(());
+    }
+    advance(&privacy.writer, |stages| stages.begun = stages.begun.max(number)).await?;
+    loop {
+        let rows_are_left = duty
+            .read(move |input| redaction::rows_are_left(&input.view, number, input.state.stamp.millis()))
+            .await?;
+        let why = "the items of purged accounts, or the rows of a purged realm, are still being deleted";
+        privacy.note(Stage::Ordered, rows_are_left.then(|| why.to_owned()));
+        if !rows_are_left {
+            break;
+        }
+        duty.rest(TICK).await;
+        proposal::leading(shard)?;
+    }
+    duty.scan(
+        Progress::through(shard.group.applied_index()),
+        |input, progress| Ok(redaction::step(&input.view, progress)?.map(Step::write)),
+    )
+    .await?;
+    let order = Order {
+        number,
+        log_index: shard.group.applied_index(),
+    };
+    let ordered = advance(&privacy.writer, |stages| {
+        if stages.order().number < number {
+            // The last final order shows if older backups appear again.
+            stages.orders.retain(|earlier| earlier.number >= stages.settled);
+            // Its erasures then become final with those of the next order.
+            if stages.orders.len() >= ORDERS_MAX {
+                stages.orders.pop();
+            }
+            stages.orders.push(order);
+        }
+    });
+    ordered.await?;
+    reached!("erasure.pass-ordered");
+    tracing::info!(
+        number,
+        "the members were told to remove erased data from their files"
+    );
+    Ok(())
+}
+
+/// Records how far all members have come.
+pub async fn confirm(privacy: &Privacy) -> Result<(), Failure> {
+    let stages = privacy.stages()?;
+    let ordered = stages.order().number;
+    if ordered <= stages.clean {
+        privacy.note(Stage::Clean, None);
+        return Ok(());
+    }
+    let Some(mut members) = privacy.of_all_members().await else {
+        return Ok(());
+    };
+    members.retain(|member| member.privacy.is_some() || !planted!("absent-member-counts-as-clean"));
+    let clean_of = |member: &v1::MemberPrivacy| member.privacy.as_ref().map_or(0, |one| one.clean_number);
+    let late = members
+        .iter()
+        .filter(|member| clean_of(member) < ordered)
+        .map(|member| {
+            let why = member
+                .privacy
+                .as_ref()
+                .map_or(&member.error, |one| &one.pass_obstacle);
+            format!(
+                "node {} has not finished its pass{}{why}",
+                member.node_id,
+                if why.is_empty() { "" } else { ": " }
+            )
+        });
+    let late: Vec<String> = late.collect();
+    privacy.note(Stage::Clean, (!late.is_empty()).then(|| late.join("; ")));
+    let clean = members.iter().map(clean_of).min().unwrap_or(0).min(ordered);
+    if clean > stages.clean {
+        advance(&privacy.writer, |stages| stages.clean = stages.clean.max(clean)).await?;
+        reached!("erasure.clean");
+        tracing::info!(
+            number = clean,
+            "all members have removed erased data from their files"
+        );
+    }
+    Ok(())
+}

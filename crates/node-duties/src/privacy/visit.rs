@@ -1,0 +1,38 @@
+//! The leader's visit of all rows. [`schema::visit`] says what it does.
+
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::realms;
+use holdfast_storage::schema::{self, realm};
+
+use super::Privacy;
+use crate::runner::{Duty, Step};
+
+/// Takes steps until there is nothing to do.
+pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
+    if !privacy.has_level()
+        || duty
+            .shard
+            .look(|view| realm::read(view, realms::DEFAULT))?
+            .is_none()
+    {
+        return Ok(());
+    }
+    let visited = duty.scan(None, |input, after| {
+        let (view, state) = (&*input.view, &input.state);
+        let ratio = schema::visit::read(view)?.value.ratio_of_all();
+        let step = schema::visit::step(
+            view,
+            &input.shard.keys.ring,
+            input.sure_time,
+            state.feature_level,
+            after.take(),
+        )?;
+        Ok(step.map(|(mutation, last)| {
+            reached!("visit.step-taken");
+            *after = last;
+            Step::write(mutation).reaching(ratio)
+        }))
+    });
+    visited.await.map(drop)
+}

@@ -1,0 +1,56 @@
+//! Purges the realms whose grace period is over.
+
+use holdfast_accounts::Versioned;
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_write::proposal;
+use holdfast_storage::schema::realm_purge::{self, Progress};
+use holdfast_storage::schema::usage;
+use holdfast_types::{Deletion, Realm};
+use holdfast_wire::status::Reason;
+
+use super::all_realms;
+use super::runner::{Duty, Step};
+
+/// Purges the realms that are due. One that fails does not hold up the others.
+pub async fn purge_due(duty: &Duty) -> Result<(), Failure> {
+    let now = duty.shard.sure_time(&*duty.shard.group.view())?;
+    for realm in all_realms(&duty.shard)? {
+        if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {
+            duty.note(purge(duty, &realm, deletion).await);
+        }
+    }
+    Ok(())
+}
+
+async fn purge(duty: &Duty, realm: &Versioned<Realm>, deletion: Deletion) -> Result<(), Failure> {
+    let (shard, number) = (&duty.shard, realm.value.number);
+    let term = proposal::leading(shard)?;
+    if !deletion.purged {
+        let usage = shard.look(|view| usage::of_realm(view, number))?;
+        if usage.is_none_or(|usage| usage.held_accounts > 0) {
+            let why = format!(
+                "the deleted realm {} is not purged, because it has legal holds; undo its deletion",
+                realm.value.id
+            );
+            return Err(Failure::new(Reason::RealmDeleted, why));
+        }
+        let begin = shard.look(|view| realm_purge::begin(view, realm, deletion))?;
+        if !duty.take(Step::write(begin), term).await? {
+            return Ok(());
+        }
+    }
+    duty.scan(Progress::default(), move |input, progress| {
+        let step = realm_purge::step(&*input.view, number, progress)?;
+        // Search indexes come first, and their size is not known. The status then counts steps.
+        let ratio = Some(progress.ratio()).filter(|ratio| *ratio > 0.0);
+        Ok(step.map(|step| Step {
+            ratio,
+            ..Step::write(step)
+        }))
+    })
+    .await?;
+    reached!("realms.purged");
+    tracing::info!(realm = %realm.value.id, "a deleted realm was purged");
+    Ok(())
+}

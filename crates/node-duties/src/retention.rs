@@ -1,0 +1,183 @@
+//! Deletes the changes and audit records that are no longer kept, and the progress of imports that
+//! have stopped.
+
+use holdfast_machine::{Body, Mutation};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::SHARD;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_storage::schema::change::ChangeLog;
+use holdfast_types::{AuditKind, Millis};
+
+use super::propose;
+use super::runner::{Duty, Step};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// The progress of an import is deleted if it has not changed for this long.
+const IMPORT_REST_MS: u64 = 30 * DAY_MS;
+
+/// Maximum number of imports deleted in one step.
+const IMPORTS_MAX: usize = 200;
+
+/// Maximum number of rows of the audit log deleted in one step.
+const AUDIT_ROWS_MAX: usize = 500;
+
+/// Deletes the audit records that are too old, or beyond the size of their kind.
+pub async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
+    for kind in AuditKind::ALL {
+        let (days, mib) = duty.shard.node.config.audit.limits(kind);
+        // A step that is not full is the last, because a busy log always has more to delete.
+        let trimmed = duty.scan(false, move |input, is_done| {
+            if *is_done {
+                return Ok(None);
+            }
+            let oldest = input.sure_time.minus(days * DAY_MS);
+            let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_MAX)?;
+            *is_done = writes.len() < AUDIT_ROWS_MAX;
+            Ok((!writes.is_empty()).then(|| {
+                Step::write(Mutation {
+                    writes,
+                    ..Mutation::default()
+                })
+            }))
+        });
+        trimmed.await?;
+    }
+    Ok(())
+}
+
+/// Deletes changes that are no longer kept, and the progress of imports that have stopped.
+pub async fn trim(duty: &Duty) -> Result<(), Failure> {
+    let shard = &duty.shard;
+    let by_entries = match shard.node.config.history.change_entries {
+        0 => 0,
+        limit => shard.group.index_before_newest(limit),
+    };
+    let (view, applied) = shard
+        .group
+        .view_at()
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    if let Some(index) = duty
+        .read(move |input| first_kept(&*view, applied, by_entries, input.sure_time))
+        .await?
+    {
+        propose(shard, Body::TrimChanges { index }).await?;
+    }
+    duty.scan((), |input, ()| {
+        let before = input.sure_time.minus(IMPORT_REST_MS);
+        Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(Step::write))
+    })
+    .await
+}
+
+/// The first log index whose changes are kept from now on, by the rules of the realms and by this
+/// node's limit, which allows to delete those before `by_entries`. All realms share one log, so the
+/// most generous rules apply. `None`: there is too little to delete. `view` includes the log up to
+/// `applied`.
+fn first_kept(
+    view: &dyn View,
+    applied: u64,
+    by_entries: u64,
+    sure_time: Millis,
+) -> Result<Option<u64>, EngineError> {
+    let log = ChangeLog::open(view, SHARD, applied)?;
+    let (mut retention_ms, mut bytes_max) = (0, 0);
+    for realm in schema::realm::all(view) {
+        let config = realm?.value.config;
+        retention_ms = config.change_retention_ms.max(retention_ms);
+        bytes_max = config.change_log_bytes_max.max(bytes_max);
+    }
+    let oldest = schema::clock::corrections(view)?.stamp_at(sure_time.minus(retention_ms));
+    let by_time = log.first_at(oldest)?;
+    let by_time = by_time.map_or(applied + 1, |place| place.index);
+    let by_size = log.newest_within(bytes_max)?;
+    // The newest change that the rules no longer keep stays, too. It proves that nothing is missing
+    // after its time. So the log is complete for the whole retention time, even without changes.
+    let Some(last) = log.last_before(by_time.max(by_size).max(by_entries))? else {
+        return Ok(None);
+    };
+    // Changes are deleted only in large steps, because each deletion adds an entry to the Raft log,
+    // even in an idle cluster.
+    let kept = log.kept();
+    let step = (kept.end - kept.start) / 100;
+    Ok((last.index > kept.start + step).then_some(last.index))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_accounts::{ChangeEvent, ChangeKind};
+    use holdfast_machine::{State, envelope, layout};
+    use holdfast_storage::engine::{Batch, Engine};
+    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_types::{AccountId, Actor, Family, Realm, RealmConfig, RealmId, RealmNumber, Stamp};
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// A log with one change each hour, at the log indexes 10, 20 and so on.
+    fn kept(hours: u64, rules: RealmConfig, entries_max: u64) -> Option<u64> {
+        let engine = FaultyDisk::new(0).open().unwrap();
+        let mut batch = Batch::default();
+        let realm = Realm {
+            id: RealmId::default_realm(),
+            number: RealmNumber(1),
+            slot_key: [1; 32],
+            claim_keys: vec![holdfast_types::ClaimKey { id: 1, key: [1; 32] }],
+            config: rules,
+            revision: 1,
+            oldest_normalizer: 1,
+            deletion: None,
+        };
+        let value = envelope::encode(0, Stamp(1), &schema::realm::encode(&realm));
+        batch.put(Family::Meta, schema::realm::key(realm.number), value);
+        let change = ChangeEvent {
+            kind: ChangeKind::Updated,
+            account: AccountId::new("ann").unwrap(),
+            revision: 1,
+            fields: Vec::new(),
+            identifier_kinds: Vec::new(),
+            actor: Actor::default(),
+            request_id: None,
+            previous: None,
+            other_account: None,
+            caller: None,
+            items: Vec::new(),
+        };
+        let change = schema::change::encode(realm.number, &change);
+        for hour in 1..=hours {
+            let stamp = Stamp::first_of(Millis(hour * HOUR_MS));
+            let key = layout::change_key(SHARD, hour * 10, 0);
+            batch.put(Family::Change, key, envelope::encode(0, stamp, &change));
+        }
+        let state = State {
+            stamp: Stamp::first_of(Millis(hours * HOUR_MS)),
+            ..State::new(SHARD)
+        };
+        batch.put(Family::Meta, layout::state_key(SHARD), state.encode());
+        engine.write(batch).unwrap();
+        let by_entries = match entries_max {
+            0 => 0,
+            _ => hours * 10 - entries_max,
+        };
+        first_kept(&*engine.view(), hours * 10, by_entries, Millis(hours * HOUR_MS)).unwrap()
+    }
+
+    #[test]
+    fn changes_are_kept_by_time_by_size_and_by_the_nodes_limit() {
+        let rules = || RealmConfig {
+            change_retention_ms: 24 * HOUR_MS,
+            ..RealmConfig::default()
+        };
+        assert_eq!(kept(20, rules(), 0), None);
+        // The last 24 hours begin with the change of hour 76, and one older change stays.
+        assert_eq!(kept(100, rules(), 0), Some(750));
+        assert_eq!(kept(100, rules(), 100), Some(890));
+        let small = RealmConfig {
+            change_log_bytes_max: 0,
+            ..rules()
+        };
+        assert_eq!(kept(100, small, 0), Some(1_000));
+    }
+}

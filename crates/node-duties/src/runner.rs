@@ -1,0 +1,307 @@
+//! Runs all duties: owns leadership, threads, pauses, repetition and errors.
+//!
+//! A duty is a *round* that is repeated after a pause. A round that visits many rows gives
+//! [`Duty::scan`] one function, from a view and a position to the next [`Step`]. The runner
+//! computes it within the budget for bulk work, proposes it, and makes it again if a guard has
+//! failed. Each step and each error goes into the duty's `report`.
+
+mod report;
+
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_accounts::Request;
+use holdfast_machine::{Mutation, State};
+use holdfast_markers::reached;
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::budget::{Lane, Turn};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_node_write::{self as write, Writer, proposal};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_types::Millis;
+use holdfast_wire::status::{Reason, settles};
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+
+use self::report::Report;
+use super::{PROPOSAL_TIMEOUT, TICK};
+
+/// A scan fails if the guards of one step fail this often.
+const REPEATS_MAX: u32 = 100;
+
+/// The duties of a node.
+#[derive(Default)]
+pub struct Duties(Mutex<Vec<Arc<Duty>>>);
+
+impl Duties {
+    pub fn add(&self, name: &'static str, place: Place, lane: Lane, writer: &Arc<Writer>) -> Arc<Duty> {
+        let duty = Arc::new(Duty {
+            shard: writer.shard.clone(),
+            writer: writer.clone(),
+            place,
+            lane,
+            report: Mutex::new(Report::new(name)),
+            has_planted_failure: AtomicBool::new(false),
+        });
+        self.0.lock().push(duty.clone());
+        duty
+    }
+
+    /// The duties that this node has now.
+    pub fn status(&self) -> Vec<v1::DutyStatus> {
+        let all = self.0.lock();
+        all.iter()
+            .filter(|duty| duty.is_here())
+            .map(|duty| duty.report.lock().to_message())
+            .collect()
+    }
+
+    /// Sets the gauges, and returns the alarm about duties that are stuck.
+    pub fn condition(&self) -> Option<Condition> {
+        let mut stuck = Vec::new();
+        for duty in self.0.lock().iter() {
+            let mut report = duty.report.lock();
+            if !duty.is_here() {
+                report.hand_over();
+            }
+            report.set_gauges();
+            stuck.extend(report.why_stuck());
+        }
+        (!stuck.is_empty()).then(|| Condition {
+            kind: v1::AlarmKind::DutyStuck,
+            member: None,
+            what: stuck.join("; "),
+        })
+    }
+
+    /// Makes all rounds fail, or ends that.
+    pub fn plant_failure(&self, is_planted: bool) {
+        for duty in self.0.lock().iter() {
+            duty.has_planted_failure.store(is_planted, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Which nodes have a duty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// The leader, while its clock can be trusted.
+    Leader,
+    /// The same, unless a restore has replaced the cluster. Its successor then decides what happens
+    /// to accounts.
+    UnfencedLeader,
+    EveryNode,
+}
+
+/// One duty on this node.
+pub struct Duty {
+    pub(crate) shard: Arc<Shard>,
+    pub writer: Arc<Writer>,
+    place: Place,
+    lane: Lane,
+    report: Mutex<Report>,
+    has_planted_failure: AtomicBool,
+}
+
+/// What a step is computed from.
+pub struct Input {
+    pub shard: Arc<Shard>,
+    /// The applied rows.
+    pub view: Arc<dyn View>,
+    /// The machine's state in that view.
+    pub(crate) state: State,
+    /// The time that has certainly passed in that view.
+    pub(crate) sure_time: Millis,
+}
+
+/// What a step does. It may do nothing but move the position.
+#[derive(Default)]
+pub(crate) struct Step {
+    pub(crate) mutation: Mutation,
+    /// They are carried out once the mutation has taken effect.
+    pub(crate) requests: Vec<Request>,
+    /// The metric that counts those which succeed.
+    pub(crate) counter: Option<&'static str>,
+    /// How much of the round is done afterwards, from 0 to 1.
+    pub(crate) ratio: Option<f64>,
+}
+
+impl Step {
+    pub(crate) fn write(mutation: Mutation) -> Self {
+        Step {
+            mutation,
+            ..Step::default()
+        }
+    }
+
+    pub(crate) fn reaching(self, ratio: f64) -> Self {
+        Step {
+            ratio: Some(ratio),
+            ..self
+        }
+    }
+}
+
+impl Duty {
+    fn is_here(&self) -> bool {
+        self.place == Place::EveryNode || (self.shard.leadership().is_me && !self.is_fenced())
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.place == Place::UnfencedLeader && self.shard.successor().is_some()
+    }
+
+    /// Repeats a round until the node stops.
+    pub async fn repeat<F>(&self, pause: Duration, round: impl Fn() -> F)
+    where
+        F: Future<Output = Result<(), Failure>>,
+    {
+        let mut leadership = self.shard.group.leadership();
+        let is_anywhere = self.place == Place::EveryNode;
+        while leadership
+            .wait_for(|now| is_anywhere || (now.is_me && now.ready))
+            .await
+            .is_ok()
+        {
+            let mut pause = pause;
+            if is_anywhere || (self.shard.node.clock_guard.trusted() && !self.is_fenced()) {
+                self.report.lock().begin_round();
+                let ended = match self.has_planted_failure.load(Ordering::Relaxed) {
+                    true => Err(Failure::new(Reason::Internal, "a test has planted this failure")),
+                    false => round().await,
+                };
+                if ended.as_ref().is_err_and(is_temporary) {
+                    pause = pause.min(TICK);
+                }
+                self.note(ended);
+                self.report.lock().end_round(self.shard.node.clock.now());
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// The number of rounds that have ended on this node.
+    pub(crate) fn rounds(&self) -> u64 {
+        self.report.lock().rounds
+    }
+
+    /// Reports the error of a part of a round, so that the other parts can go on.
+    pub(crate) fn note(&self, part: Result<(), Failure>) {
+        if let Err(failure) = part {
+            self.report.lock().fail(failure, self.shard.node.clock.now());
+        }
+    }
+
+    /// Reports a step of a duty that has its own loop.
+    pub(crate) fn stepped(&self, ratio: Option<f64>) {
+        self.report.lock().step(ratio);
+    }
+
+    /// Pauses a round that is ahead of its plan, or waits for something with an alarm of its own.
+    /// The duty is not stuck during that time.
+    pub(crate) async fn rest(&self, time: Duration) {
+        self.report.lock().rest(time);
+        tokio::time::sleep(time).await;
+    }
+
+    /// Waits until the budget allows the next step.
+    pub(crate) async fn turn(&self) -> Turn<'_> {
+        self.shard.node.budget.turn(&self.lane).await
+    }
+
+    /// Computes something from the applied rows, on the threads for bulk work.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Input) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (shard, view) = (self.shard.clone(), self.shard.group.view());
+        let (state, budget) = (shard.state_in(&*view)?, &self.shard.node.budget);
+        let sure_time = shard.sure_time(&*view)?;
+        let (_, read) = budget
+            .run(
+                budget.priority(),
+                Input {
+                    shard,
+                    view,
+                    state,
+                    sure_time,
+                },
+                |input| read(input),
+            )
+            .await;
+        read.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+    }
+
+    /// Takes steps until `next` returns none, and returns the last position. A position counts only
+    /// if its step has taken effect. All steps belong to one term.
+    pub(crate) async fn scan<P: Clone + Send + 'static>(
+        &self,
+        mut position: P,
+        next: impl Fn(&Input, &mut P) -> Result<Option<Step>, EngineError> + Clone + Send + 'static,
+    ) -> Result<P, Failure> {
+        let (term, mut repeats) = (proposal::leading(&self.shard)?, 0);
+        while repeats < REPEATS_MAX {
+            let _turn = self.turn().await;
+            if proposal::leading(&self.shard)? != term {
+                return Err(self.shard.not_leader());
+            }
+            let (next, mut after) = (next.clone(), position.clone());
+            let (step, after) = self
+                .read(move |input| Ok((next(input, &mut after)?, after)))
+                .await?;
+            let Some(step) = step else { return Ok(after) };
+            if self.take(step, term).await? {
+                (position, repeats) = (after, 0);
+            } else {
+                reached!("duty.step-repeated");
+                repeats += 1;
+            }
+        }
+        Err(Failure::new(
+            Reason::Contention,
+            "other changes keep overtaking the next step",
+        ))
+    }
+
+    /// Carries out a step. Returns whether its guards held.
+    pub(crate) async fn take(&self, step: Step, term: u64) -> Result<bool, Failure> {
+        if !step.mutation.writes.is_empty() && !self.writer.mutate(step.mutation, term).await? {
+            return Ok(false);
+        }
+        if !step.requests.is_empty() {
+            let deadline = Deadline::after(PROPOSAL_TIMEOUT);
+            for answer in write::run_all(&self.writer, step.requests, deadline, None, ready(())).await? {
+                match answer {
+                    Ok(_) => step
+                        .counter
+                        .into_iter()
+                        .for_each(|name| metrics::counter!(name).increment(1)),
+                    // The account has changed since the step was computed.
+                    Err(refusal) if settles(refusal.reason()) => {}
+                    Err(failure) if is_temporary(&failure) => return Err(failure),
+                    Err(failure) => self.note(Err(failure)),
+                }
+            }
+        }
+        self.stepped(step.ratio);
+        Ok(true)
+    }
+}
+
+/// Whether a failure concerns only the current state of this node, and not the work.
+pub(crate) fn is_temporary(failure: &Failure) -> bool {
+    failure.may_have_applied()
+        || matches!(
+            failure.reason(),
+            Reason::NotLeader
+                | Reason::NoLeader
+                | Reason::NodeNotServing
+                | Reason::ClockSkew
+                | Reason::Overloaded
+                | Reason::DeadlineExceeded
+        )
+}

@@ -1,0 +1,66 @@
+//! The passes that remove and move the items of an account. Each step is a request of its own,
+//! whose items are found here with a scan. `due` carries out the steps whose time has come.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{self as accounts, Operation, Request};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::call::THE_CLUSTER;
+use holdfast_node_shard::realms;
+use holdfast_node_write::{self as write, Writer};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{AccountId, Actor, Caller, RealmNumber};
+
+/// A request that the cluster makes by itself.
+pub(super) fn request(
+    realm: RealmNumber,
+    account: &AccountId,
+    operation: Operation,
+    reason: &str,
+) -> Request {
+    Request {
+        realm,
+        caller: Caller::new(THE_CLUSTER),
+        actor: Actor {
+            reason: reason.into(),
+            ..Actor::default()
+        },
+        request_id: None,
+        account: account.clone(),
+        operation,
+    }
+}
+
+/// Moves the items that a merge of this account, or its undoing, has left to move. Returns the log
+/// index of the last step. If it stops early, the deadline of the pass is still there.
+pub async fn finish_move(
+    writer: &Arc<Writer>,
+    realm: RealmNumber,
+    merged: &AccountId,
+    deadline: Deadline,
+) -> Option<u64> {
+    let mut index = None;
+    while let Ok(Some(request)) = next_move(writer, realm, merged)
+        && let Ok(done) = write::run(writer, request, deadline, None).await
+    {
+        index = Some(done.index);
+    }
+    index
+}
+
+fn next_move(writer: &Writer, number: RealmNumber, merged: &AccountId) -> Result<Option<Request>, Failure> {
+    let shard = &writer.shard;
+    let view: Arc<dyn View> = shard.group.view();
+    let sure_time = shard.sure_time(&*view)?;
+    let rows = RowView::new(view.clone(), realms::by_number(shard, &view, number)?);
+    let step = || -> Result<Option<Request>, EngineError> {
+        let Some(merged) = accounts::find_account(&rows, merged)?.map(|row| row.value.id) else {
+            return Ok(None);
+        };
+        let step = schema::item::next_move(&rows, &shard.keys.ring, &merged, sure_time)?;
+        Ok(step.map(|(from, step)| request(number, &from, Operation::Tidy(step), "")))
+    };
+    step().map_err(|error| shard.stop_on_unreadable_row(&error))
+}

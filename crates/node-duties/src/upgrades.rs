@@ -1,0 +1,66 @@
+//! What the leader does once with the data of earlier releases. Both duties belong to feature level
+//! 3.
+
+use holdfast_accounts::usage_of;
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::realms::DEFAULT;
+use holdfast_node_write::proposal;
+use holdfast_storage::schema::{self, passkey_sweep, usage};
+use holdfast_types::{AccountId, Feature, Payer, Usage};
+
+use super::ratio_before;
+use super::runner::{Duty, Step};
+
+/// The accounts that one step counts.
+const COUNTED_MAX: usize = 256;
+
+/// Gives claims to older passkeys. See [`passkey_sweep`].
+pub async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
+    if !duty.shard.has(Feature::WholePasskeys) || duty.shard.look(passkey_sweep::is_complete)? {
+        return Ok(());
+    }
+    duty.scan((), |input, ()| {
+        Ok(passkey_sweep::step(&*input.view, &input.shard.keys.ring)?.map(Step::write))
+    })
+    .await
+}
+
+/// Counts the accounts that were stored before their changes were counted. Only the default realm
+/// can have any.
+///
+/// All are counted in one view. The sequencer has counted every change after that view, and some
+/// before it. So the base is the difference between the two sums.
+pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
+    let uncounted = duty.read(|input| {
+        let view = &input.view;
+        if !input.state.has(Feature::Usage) || usage::base(&**view, DEFAULT)?.is_some() {
+            return Ok(None);
+        }
+        let grown = usage::grown(&**view, DEFAULT, &Payer::Realm)?;
+        Ok(schema::realm::read(&**view, DEFAULT)?.map(|realm| (view.clone(), realm.value, grown)))
+    });
+    let Some((view, realm, grown)) = uncounted.await? else {
+        return Ok(());
+    };
+    let counted = duty.scan((None::<AccountId>, Usage::default()), move |_, (last, sum)| {
+        let after = last.take();
+        for account in schema::account::accounts_after(&*view, &realm, after.as_ref()).take(COUNTED_MAX) {
+            let account = account?.value;
+            *sum = *sum + usage_of(&account);
+            *last = Some(account.id);
+        }
+        Ok(last
+            .as_ref()
+            .map(|last| Step::default().reaching(ratio_before(&realm, last))))
+    });
+    // No item is older than the counts.
+    let base = Usage {
+        items: 0,
+        item_bytes: 0,
+        ..counted.await?.1 - grown
+    };
+    reached!("realms.older-accounts-counted");
+    let end = Step::write(usage::set_base(DEFAULT, base));
+    duty.take(end, proposal::leading(&duty.shard)?).await.map(drop)
+}

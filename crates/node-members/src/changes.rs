@@ -1,0 +1,415 @@
+//! Changes of members: add, promote, remove, replace, and new addresses. A request may name the
+//! membership that it expects. If the membership is another one by then, the request is refused.
+
+use std::sync::Arc;
+
+use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
+use holdfast_markers::{crash_point, planted, reached};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::{Call, THE_CLUSTER};
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_shard::{Shard, reads};
+use holdfast_node_write::{Writer, feature_level};
+use holdfast_types::{Actor, Feature, FieldViolation, Location, NodeId, Rejection};
+use holdfast_wire::convert::members::{self, Terms};
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+
+use super::messages::{self, from_message, membership, to_message};
+use super::refusals::{changed, member, refused, refused_member};
+use crate::Members;
+use crate::{joining, roster};
+
+macro_rules! membership_changes {
+    ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
+        $(
+            impl Mutation<Members> for v1::$request {
+                const CONTINUES: bool = $continues;
+
+                async fn run(
+                    self,
+                    calls: &Calls,
+                    call: &Call,
+                    _permit: Option<Arc<Permit>>,
+                ) -> Result<Self::Response, Failure> {
+                    confirmed(&calls.shard, call).await?;
+                    let planned: Planned = Box::pin($change(&calls.$part, call, $convert(self)?)).await?;
+                    let membership = planned.unwrap_or_else(|| membership(&calls.shard.group.status()));
+                    Ok(Self::Response { membership: Some(membership) })
+                }
+            }
+        )*
+    };
+}
+
+membership_changes! {
+    AddLearnerRequest => members::add_learner, add_learner, on writer, continues: false;
+    PromoteMemberRequest => members::promote_member, promote, on shard, continues: false;
+    RemoveMemberRequest => members::remove_member, remove, on writer, continues: false;
+    ReplaceMemberRequest => members::replace_member, replace, on writer, continues: true;
+    SetMemberAddressesRequest => members::set_member_addresses, set_addresses,
+        on shard, continues: false;
+}
+
+/// Checks that this node is still the leader. A leader that was deposed without noticing would
+/// answer from an old membership ("is already a member"). While a change is half done, there may be
+/// no quorum to ask. In that case, consensus asks the nodes that are left before it ends the
+/// change.
+async fn confirmed(shard: &Shard, call: &Call) -> Result<(), Failure> {
+    if shard.leadership().is_me && !shard.group.status().membership_changing() {
+        reads::read_barrier(shard, call.deadline).await?;
+    }
+    if shard.leadership().is_me {
+        Ok(())
+    } else {
+        Err(shard.not_leader())
+    }
+}
+
+/// The planned membership, if the change was only to be validated.
+type Planned = Option<v1::Membership>;
+
+/// The membership as it would be after `change`.
+fn planned(status: &GroupStatus, change: impl FnOnce(&mut Vec<v1::Member>)) -> Planned {
+    let mut planned = membership(status);
+    planned.membership_id.clear();
+    change(&mut planned.members);
+    planned.members.sort_by_key(|member| member.node_id);
+    Some(planned)
+}
+
+async fn add_learner(
+    writer: &Writer,
+    call: &Call,
+    learner: (NodeId, v1::MemberAddresses, Terms),
+) -> Result<Planned, Failure> {
+    add(writer, call, learner, None).await
+}
+
+/// Adds a learner. If it is to replace the member `replaced`, it may have the same addresses.
+async fn add(
+    writer: &Writer,
+    call: &Call,
+    (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
+    replaced: Option<NodeId>,
+) -> Result<Planned, Failure> {
+    let shard = &writer.shard;
+    let status = shard.group.status();
+    expected(&status, &terms)?;
+    let mut location = roster::location(shard, node)?;
+    let mut addresses = from_message(addresses);
+    match status.members.iter().find(|member| member.id == node) {
+        Some(known) if !known.addresses.same_ports(&addresses) => {
+            return Err(Failure::new(
+                Reason::MemberExists,
+                format!(
+                    "node {node} is already a member, at {}; node ids are never reused",
+                    known.addresses.peer
+                ),
+            ));
+        }
+        // The node is already a member. Another proposal could bring it back if it is removed in
+        // the meantime.
+        Some(_) if !terms.validate_only => return Ok(None),
+        Some(_) => {}
+        None => {
+            roster::free(shard, node)?;
+            let (directory, reported) = joining::introduced(shard, node, &addresses).await?;
+            (addresses.directory, location) = (Some(directory), reported);
+            // The node may have been added and removed in the meantime.
+            roster::free(shard, node)?;
+        }
+    }
+    if replaced.is_some_and(|old| votes(&status, old)) {
+        may_vote(&location, node, "new_node_id")?;
+    }
+    if terms.validate_only {
+        return Ok(planned(&status, |members| {
+            if members.iter().all(|member| member.node_id != node) {
+                members.push(v1::Member {
+                    node_id: node,
+                    role: v1::MemberRole::Learner.into(),
+                    addresses: Some(to_message(&addresses)),
+                    location: messages::location(&location),
+                });
+            }
+        }));
+    }
+    if location.read_replica && !feature_level::is_available(shard, Feature::ReadReplicas) {
+        // A leader of release 0.2.0 would take it for a spare.
+        feature_level::ensure(writer, Feature::ReadReplicas, call.deadline).await?;
+    }
+    // First, so that a read replica is never a member that could be given a vote.
+    if location != roster::location(shard, node)? {
+        roster::remember(writer, node, |member| member.location = location.clone()).await?;
+    }
+    roster::load_locations(shard, Some(node));
+    let (group, based_on, until) = (&shard.group, terms.expected_membership_id, call.deadline.at());
+    let added = match replaced {
+        Some(old) => group.add_replacement(node, addresses, old, based_on, until).await,
+        None => group.add_learner(node, addresses, based_on, until).await,
+    };
+    let id = added.map_err(|error| refused(shard, error, Reason::MemberExists))?;
+    crash_point!("membership.learner-added").await;
+    done(&terms.actor, &id, &format!("node {node} was added as a learner"));
+    Ok(None)
+}
+
+/// Adds a node that was rebuilt as a learner, at the addresses of the member `old` that it was
+/// before. `why` is logged.
+pub(crate) async fn take_in_rebuilt(
+    writer: &Writer,
+    call: &Call,
+    (old, new): (NodeId, NodeId),
+    why: &str,
+) -> Result<(), Failure> {
+    confirmed(&writer.shard, call).await?;
+    let status = writer.shard.group.status();
+    let Some(member) = status.members.iter().find(|member| member.id == old) else {
+        return Ok(());
+    };
+    let terms = Terms {
+        expected_membership_id: Some(status.membership_id.clone()),
+        validate_only: false,
+        actor: Actor {
+            actor: THE_CLUSTER.to_owned(),
+            reason: why.to_owned(),
+            ..Actor::default()
+        },
+    };
+    let learner = (new, to_message(&member.addresses), terms);
+    add(writer, call, learner, Some(old)).await.map(drop)
+}
+
+/// Logs a change of the membership, with its actor and reason.
+fn done(actor: &Actor, membership: &str, what: &str) {
+    let Actor { actor, reason, .. } = actor;
+    tracing::info!(membership, actor, reason, "{what}");
+}
+
+async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
+    let status = shard.group.status();
+    expected(&status, &terms)?;
+    member(&status, node)?;
+    if votes(&status, node) && !status.membership_changing() {
+        return Ok(None);
+    }
+    if !votes(&status, node) {
+        may_vote(&roster::location(shard, node)?, node, "node_id")?;
+    }
+    if terms.validate_only {
+        keeps_quorum(shard, call, None, Some(node)).await?;
+        return Ok(planned(&status, |members| {
+            for member in members.iter_mut().filter(|member| member.node_id == node) {
+                member.set_role(v1::MemberRole::Voter);
+            }
+        }));
+    }
+    let promoted = shard
+        .group
+        .promote(node, terms.expected_membership_id, call.deadline.at());
+    let id = promoted
+        .await
+        .map_err(|error| refused_member(shard, error, Some(node)))?;
+    done(&terms.actor, &id, &format!("node {node} was promoted to voter"));
+    Ok(None)
+}
+
+async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
+    let status = writer.shard.group.status();
+    expected(&status, &terms)?;
+    member(&status, node)?;
+    if !status.membership_changing() {
+        keeps_quorum(&writer.shard, call, Some(node), None).await?;
+    }
+    if terms.validate_only {
+        return Ok(planned(&status, |members| {
+            members.retain(|member| member.node_id != node);
+        }));
+    }
+    // The id is marked as retired before the removal, so that no removed id is ever forgotten. If
+    // the removal then fails, the member continues as before. While a change is half done, no row
+    // can be written, but the mark was written before that change.
+    if !status.membership_changing() {
+        roster::remember(writer, node, |member| member.retired = true).await?;
+    }
+    crash_point!("membership.retired-not-removed").await;
+    let removed = writer
+        .shard
+        .group
+        .remove(node, terms.expected_membership_id, call.deadline.at());
+    let id = removed
+        .await
+        .map_err(|error| refused(&writer.shard, error, Reason::QuorumAtRisk))?;
+    done(&terms.actor, &id, &format!("node {node} was removed"));
+    Ok(None)
+}
+
+async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) -> Result<Planned, Failure> {
+    let members::ReplaceMember {
+        old,
+        new,
+        addresses,
+        terms,
+    } = replace;
+    let status = writer.shard.group.status();
+    expected(&status, &terms)?;
+    let known = |node| status.members.iter().any(|member| member.id == node);
+    // Either this request repeats one that is complete, or the old node was removed before the
+    // replacement was complete. In the second case, only the new node's vote is missing.
+    if known(new) && !known(old) && roster::is_retired(&writer.shard, old) {
+        if roster::location(&writer.shard, old)?.read_replica && !votes(&status, new) {
+            return Ok(None);
+        }
+        if !votes(&status, new) {
+            reached!("membership.replaced-after-removal");
+        }
+        return promote(&writer.shard, call, (new, terms)).await;
+    }
+    member(&status, old)?;
+    if status.membership_changing() {
+        let ended = writer
+            .shard
+            .group
+            .replace(old, new, None, call.deadline.at())
+            .await;
+        let id = ended.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
+        done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
+        return Ok(None);
+    }
+    let location = roster::location(&writer.shard, new)?;
+    if votes(&status, old) {
+        may_vote(&location, new, "new_node_id")?;
+    }
+    keeps_quorum(&writer.shard, call, Some(old), Some(new)).await?;
+    if terms.validate_only {
+        return Ok(planned(&status, |members| {
+            members.retain(|member| ![old, new].contains(&member.node_id));
+            members.push(v1::Member {
+                node_id: new,
+                role: v1::MemberRole::Voter.into(),
+                addresses: Some(addresses),
+                location: messages::location(&location),
+            });
+        }));
+    }
+    // The first step changes the membership. So only the first step can compare it with the
+    // membership that the caller expects.
+    let next = Terms {
+        expected_membership_id: None,
+        ..terms.clone()
+    };
+    add(writer, call, (new, addresses, terms), Some(old)).await?;
+    let swapped = swap(writer, call, &status, (old, new), next).await;
+    swapped.map_err(|failure| failure.after(&format!("node {new} has joined to replace node {old}")))
+}
+
+/// Replaces `old` by the member `new`. `before` is the status from before `new` joined.
+async fn swap(
+    writer: &Writer,
+    call: &Call,
+    before: &GroupStatus,
+    (old, new): (NodeId, NodeId),
+    terms: Terms,
+) -> Result<Planned, Failure> {
+    if !votes(before, old) || votes(before, new) {
+        if !roster::location(&writer.shard, new)?.read_replica {
+            promote(&writer.shard, call, (new, terms.clone())).await?;
+        }
+        return remove(writer, call, (old, terms)).await;
+    }
+    roster::remember(writer, old, |member| member.retired = true).await?;
+    crash_point!("membership.retired-not-replaced").await;
+    let swapped = writer
+        .shard
+        .group
+        .replace(old, new, None, call.deadline.at())
+        .await;
+    let id = swapped.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
+    done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
+    Ok(None)
+}
+
+/// Changes the addresses of a member. It must answer at the new peer address, with the data
+/// directory that it had before.
+async fn set_addresses(
+    shard: &Shard,
+    call: &Call,
+    (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
+) -> Result<Planned, Failure> {
+    let status = shard.group.status();
+    expected(&status, &terms)?;
+    member(&status, node)?;
+    let addresses = from_message(addresses);
+    let is_known = |member: &MemberStatus| member.id == node && member.addresses.same_ports(&addresses);
+    if status.members.iter().any(is_known) && !terms.validate_only {
+        return Ok(None);
+    }
+    let (found, _) = joining::introduced(shard, node, &addresses).await?;
+    if shard.group.directory_of(node).is_some_and(|known| known != found) {
+        return Err(Failure::new(
+            Reason::MemberExists,
+            format!(
+                "node {node} answers at {}, but without the data directory that it had, so it has lost votes and log entries; \
+                 give the new machine a new node id, and replace node {node} with it",
+                addresses.peer
+            ),
+        ));
+    }
+    if terms.validate_only {
+        return Ok(planned(&status, |members| {
+            for member in members.iter_mut().filter(|member| member.node_id == node) {
+                member.addresses = Some(to_message(&addresses));
+            }
+        }));
+    }
+    let peer = addresses.peer.clone();
+    let changed =
+        shard
+            .group
+            .set_addresses(node, addresses, terms.expected_membership_id, call.deadline.at());
+    let id = changed
+        .await
+        .map_err(|error| refused(shard, error, Reason::MemberExists))?;
+    done(&terms.actor, &id, &format!("node {node} is now at {peer}"));
+    Ok(None)
+}
+
+/// Refuses to give a read replica a vote. `field` is where the request names the node.
+pub(super) fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
+    if !location.read_replica || planted!("replica-gets-a-vote") {
+        return Ok(());
+    }
+    reached!("membership.read-replica-refused");
+    let why = format!("names node {node}, which is a read replica (node.read_replica) and never gets a vote");
+    Err(Rejection::Invalid(vec![FieldViolation::new(field, why)]))
+}
+
+fn votes(status: &GroupStatus, node: NodeId) -> bool {
+    status
+        .members
+        .iter()
+        .any(|member| member.id == node && member.role == MemberRole::Voter)
+}
+
+/// Refuses a request that expects another membership. Consensus checks this again when it makes the
+/// change.
+fn expected(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
+    match &terms.expected_membership_id {
+        Some(expected) if *expected != status.membership_id => Err(changed(&status.membership_id)),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a change after which no majority of the voters would answer.
+async fn keeps_quorum(
+    shard: &Shard,
+    call: &Call,
+    leaves: Option<NodeId>,
+    joins: Option<NodeId>,
+) -> Result<(), Failure> {
+    let checked = shard.group.check_quorum(leaves, joins, call.deadline.at()).await;
+    checked.map_err(|error| refused(shard, error, Reason::QuorumAtRisk))
+}

@@ -1,0 +1,221 @@
+//! Asks the other members for their state: compares this node's clock and its replica (`replicas`)
+//! with theirs, and counts the members whose disks are nearly full.
+//!
+//! The results are about a quorum, so only voters count. The other members are asked, too, because
+//! they may know that this node was removed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_consensus::{MemberRole, MemberStatus, StateDigest};
+use holdfast_markers::planted;
+use holdfast_types::Stamp;
+use holdfast_wire::internal::ReportRequest;
+use tokio::time::Instant;
+
+use crate::fitness::Handover;
+use crate::replicas::{self, Replica};
+use crate::{Members, joining, messages, removal};
+
+/// Pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(2);
+/// Pause between two rounds until a quorum has agreed with this clock for the first time.
+const PAUSE_FIRST: Duration = Duration::from_millis(50);
+/// Pause between two rounds while this node waits for the others to confirm its state.
+const PAUSE_UNTRUSTED: Duration = Duration::from_millis(100);
+/// How long a member may take to report.
+const REPORT: Duration = Duration::from_millis(500);
+/// The same for a member in another region, which may need three round trips for the first report.
+const REPORT_FAR: Duration = Duration::from_millis(1_500);
+
+/// The result of asking each member once.
+struct Round {
+    /// The number of voters. This node is included, even if it has no vote yet.
+    voters: usize,
+    /// How far the clock of each voter that answered is ahead of this node's clock, milliseconds.
+    ahead_ms: Vec<i64>,
+    /// The number of other voters whose disks are nearly full.
+    disks_nearly_full: usize,
+}
+
+/// What a member says about itself.
+struct Answer {
+    ahead_ms: i64,
+    disk_nearly_full: bool,
+}
+
+impl Round {
+    fn new() -> Self {
+        Round {
+            voters: 1,
+            ahead_ms: Vec::new(),
+            disks_nearly_full: 0,
+        }
+    }
+
+    /// Counts another member, and its answer if there was one.
+    fn count(&mut self, role: MemberRole, answer: Option<Answer>) {
+        if role != MemberRole::Voter {
+            return;
+        }
+        self.voters += 1;
+        if let Some(answer) = answer {
+            self.ahead_ms.push(answer.ahead_ms);
+            self.disks_nearly_full += usize::from(answer.disk_nearly_full);
+        }
+    }
+}
+
+/// Compares again and again, and hands over leadership while this node is unfit for it.
+pub async fn repeat(members: Arc<Members>) {
+    let mut handover = Handover::default();
+    loop {
+        // The pauses are short until a quorum has agreed once, because a leader may have to wait
+        // for that.
+        let pause = if planted!("state-used-without-confirmation") && !members.shard.leadership().is_me {
+            PAUSE
+        } else if !members.node.clock_guard.confirmed() {
+            PAUSE_FIRST
+        } else if !members.shard.group.trusts_state() {
+            PAUSE_UNTRUSTED
+        } else {
+            PAUSE
+        };
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(pause) => {}
+            // Soon, but not at once, so that all members can apply the same entries first.
+            () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(PAUSE_FIRST).await,
+        }
+        let status = members.shard.group.status();
+        let began = (members.node.clock.now(), Instant::now());
+        let peers = status
+            .members
+            .iter()
+            .filter(|member| member.id != members.node.id());
+        let asked = peers.map(|member| async { (member.role, ask(&members, member).await) });
+        let mut round = Round::new();
+        let mut others = Vec::new();
+        for (role, answered) in join_all(asked).await {
+            let (answer, replica) = answered.unzip();
+            round.count(role, answer);
+            others.extend(replica);
+        }
+        let answered = others.iter().map(|replica: &Replica| replica.node).collect();
+        members.contacts.end_round(&status, &answered);
+        members
+            .node
+            .disk
+            .peers_nearly_full(round.disks_nearly_full, round.voters);
+        members
+            .node
+            .clock_guard
+            .measured(began, round.ahead_ms, round.voters);
+        members.shard.advance_time();
+        replicas::compare(&members, others, status.voter_sets).await;
+        handover.if_unfit(&members.shard).await;
+    }
+}
+
+/// Asks a member for its clock, its disk and the digests of its state. `None`: it did not answer in
+/// time.
+async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replica)> {
+    let mut client = members.node.peers.client(&member.addresses.peer).ok()?;
+    let (index, state) = members.shard.group.applied();
+    let digest = state.digest;
+    let mut request = tonic::Request::new(ReportRequest {
+        header: Some(members.shard.header(member.id)),
+        digest: Some(replicas::to_message(StateDigest { index, digest })),
+    });
+    let is_far = member.location.is_far_from(&members.node.config.location());
+    let limit = if is_far { REPORT_FAR } else { REPORT };
+    request.set_timeout(limit);
+    let asked = members.node.clock.now();
+    let reply = tokio::time::timeout(limit, client.report(request)).await.ok()?;
+    members.rebuilding.note(member.id, reply.as_ref().err());
+    let reply = reply.inspect_err(|refusal| members.shard.note_refusal(member.id, refusal));
+    let reply = reply.inspect_err(|refusal| removal::heed(&members.shard, refusal));
+    let report = reply.ok()?.into_inner();
+    // Releases before 0.4.0 also answer a node of another founding.
+    let directory = members.shard.group.directory_of(member.id);
+    if report.joined && directory.is_some_and(|known| known != report.directory[..]) {
+        return None;
+    }
+    joining::heed(&members.shard, &report);
+    if report.steady_stamp != 0 {
+        let steady_time = &members.node.steady_time;
+        steady_time.learn(
+            Stamp(report.steady_stamp),
+            true,
+            members.shard.group.state().stamp,
+        );
+    }
+    members.contacts.heard(members.node.id(), &report);
+    members.writer.reported_levels.keep(member.id, &report);
+    let location = messages::location_in(&report);
+    members.reported_locations.lock().insert(member.id, location);
+    // The member read its clock about halfway through the call.
+    let middle = (asked.0 + members.node.clock.now().0) / 2;
+    let answer = Answer {
+        ahead_ms: report.wall_ms as i64 - middle as i64,
+        disk_nearly_full: report.disk_nearly_full,
+    };
+    let digests = report.digests.iter().filter_map(replicas::from_message);
+    let replica = Replica {
+        node: member.id,
+        applied: report.applied_index,
+        digests: digests.collect(),
+    };
+    replicas::confirm_by(&members.shard, &replica);
+    Some((answer, replica))
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Millis;
+
+    use super::*;
+    use holdfast_node_base::clock::ClockGuard;
+    use holdfast_node_base::disk::DiskGuard;
+    use holdfast_node_config::DiskSection;
+
+    #[test]
+    fn a_quorum_consists_of_voters() {
+        let mut round = Round::new();
+        for (role, ahead_ms, disk_nearly_full) in [
+            (MemberRole::Voter, 9_000, true),
+            (MemberRole::Voter, -9_000, true),
+            (MemberRole::Learner, 0, false),
+            (MemberRole::Learner, 0, false),
+        ] {
+            let answer = Answer {
+                ahead_ms,
+                disk_nearly_full,
+            };
+            round.count(role, Some(answer));
+        }
+        let disk = DiskGuard::new(&DiskSection {
+            reserve_mib: 100,
+            ballast_mib: 0,
+        });
+        disk.peers_nearly_full(round.disks_nearly_full, round.voters);
+        assert!(disk.quorum_nearly_full(), "only this node would be left");
+        let clock = ClockGuard::new(500);
+        clock.measured((Millis(0), Instant::now()), round.ahead_ms, round.voters);
+        assert!(!clock.confirmed(), "no other voter agrees");
+
+        // Learners that are not running yet do not keep a quorum from agreeing.
+        let mut round = Round::new();
+        let agrees = Answer {
+            ahead_ms: 5,
+            disk_nearly_full: false,
+        };
+        round.count(MemberRole::Voter, Some(agrees));
+        for role in [MemberRole::Voter, MemberRole::Learner, MemberRole::Learner] {
+            round.count(role, None);
+        }
+        clock.measured((Millis(0), Instant::now()), round.ahead_ms, round.voters);
+        assert!(clock.confirmed());
+    }
+}

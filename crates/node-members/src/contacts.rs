@@ -1,0 +1,199 @@
+//! Who can call whom.
+//!
+//! Raft needs only calls from the leader to the others. But those must call the leader for every
+//! write and every linearizable read. So a leader behind a closed port keeps its quorum, and the
+//! other nodes are useless. Reports tell it so, and it hands over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_consensus::{GroupStatus, MemberStatus};
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_types::NodeId;
+use holdfast_wire::internal::ReportReply;
+use holdfast_wire::status::Reason;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::Members;
+use super::zones::voters;
+
+/// A member must say in this many reports in a row that it cannot call this node. One such report
+/// is normal at the end of an outage.
+const COMPLAINTS_MIN: u32 = 2;
+/// How long a transfer may take.
+const TRANSFER: Duration = Duration::from_secs(3);
+/// The pause after a transfer has failed, because each attempt may interrupt writes.
+const FAILED: Duration = Duration::from_secs(30);
+
+/// The last answer of each other member. `None`: it gave none.
+#[derive(Debug, Default)]
+pub struct Contacts(Mutex<BTreeMap<NodeId, Option<Contact>>>);
+
+#[derive(Debug)]
+struct Contact {
+    /// The members that it cannot call.
+    silent: Vec<NodeId>,
+    /// The number of reports in a row in which it lacked a leader and could not call this node.
+    complaints: u32,
+    term: u64,
+    draining: bool,
+    voters_wanted: u64,
+}
+
+impl Contacts {
+    /// Notes a member's report to the node `me`.
+    pub(super) fn heard(&self, me: NodeId, report: &ReportReply) {
+        let mut contacts = self.0.lock();
+        let known = contacts.entry(report.node_id).or_default();
+        let before = known.as_ref().map_or(0, |contact| contact.complaints);
+        let complains = report.lacks_leader && report.silent_members.contains(&me);
+        *known = Some(Contact {
+            silent: report.silent_members.clone(),
+            complaints: if complains { before.saturating_add(1) } else { 0 },
+            term: report.term,
+            draining: report.draining,
+            voters_wanted: report.voters_wanted,
+        });
+    }
+
+    /// Ends a round of reports, in which only these members have answered.
+    pub(super) fn end_round(&self, status: &GroupStatus, answered: &BTreeSet<NodeId>) {
+        let mut contacts = self.0.lock();
+        contacts.retain(|id, _| answered.contains(id));
+        for member in status.members.iter().filter(|member| member.id != status.node_id) {
+            contacts.entry(member.id).or_default();
+        }
+    }
+
+    /// The members that did not answer in the last round.
+    pub fn silent(&self) -> Vec<NodeId> {
+        let contacts = self.0.lock();
+        contacts
+            .iter()
+            .filter(|(_, contact)| contact.is_none())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Whether a member reports a later term. Raft may not tell a leader that no node can call.
+    pub fn has_ended(&self, term: u64) -> bool {
+        self.0
+            .lock()
+            .values()
+            .flatten()
+            .any(|contact| contact.term > term)
+    }
+
+    /// A member's setting `automation.voters`, if it answers.
+    pub(super) fn voters_wanted_by(&self, member: NodeId) -> Option<u64> {
+        Some(self.0.lock().get(&member)?.as_ref()?.voters_wanted)
+    }
+
+    /// The voter that should lead because no majority can call this leader. It must be able to call
+    /// a majority itself. Otherwise the cluster would lose the only node that can write.
+    fn successor(&self, status: &GroupStatus) -> Option<NodeId> {
+        let contacts = self.0.lock();
+        let contact = |id: &NodeId| contacts.get(id)?.as_ref();
+        let is_majority = |counts: &dyn Fn(&NodeId) -> bool| {
+            let mut sets = status.voter_sets.iter();
+            sets.all(|set| 2 * set.iter().filter(|id| counts(id)).count() > set.len())
+        };
+        let complains = |contact: &Contact| contact.complaints >= COMPLAINTS_MIN;
+        if is_majority(&|id| *id == status.node_id || contact(id).is_some_and(|one| !complains(one))) {
+            return None;
+        }
+        let answering = voters(status).filter_map(|voter| Some((voter.id, contact(&voter.id)?)));
+        let fit = answering.filter(|(_, one)| complains(one) && is_majority(&|id| !one.silent.contains(id)));
+        fit.min_by_key(|(_, one)| one.draining).map(|(id, _)| id)
+    }
+
+    /// The message of the alarm on a node to which no quorum confirms a leader.
+    pub fn why_no_leader(&self, status: &GroupStatus) -> String {
+        let mut silent = self.silent();
+        let cannot_call = |one: &Contact| one.silent.contains(&status.node_id);
+        if self.0.lock().values().flatten().any(cannot_call) {
+            silent.push(status.node_id);
+        }
+        let named = |member: &MemberStatus| format!("node {} at {}", member.id, member.addresses.peer);
+        let matters = |id: NodeId| id == status.node_id || voters(status).any(|voter| voter.id == id);
+        let members = status
+            .members
+            .iter()
+            .filter(|member| silent.contains(&member.id) && matters(member.id));
+        let advice = match members.map(named).collect::<Vec<_>>().join(", ") {
+            none if none.is_empty() => "check that more than half of them are running".to_owned(),
+            nodes => format!(
+                "calls get no answer from {nodes}; check that each is running, and that no firewall blocks its address"
+            ),
+        };
+        format!(
+            "no majority of the voters confirms a leader to this node, so nothing can be written through it; {advice}"
+        )
+    }
+}
+
+/// Hands leadership over if the voters cannot call this node. A duty of the leader.
+pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> {
+    let shard = &members.shard;
+    let status = shard.group.status();
+    let Some(to) = members.contacts.successor(&status) else {
+        return Ok(());
+    };
+    reached!("leadership.unreachable-leader-hands-over");
+    tracing::warn!(
+        to,
+        "the voters cannot call this node's peer port: it hands leadership over"
+    );
+    let handed = shard
+        .group
+        .transfer_leadership(Some(to), &[], Instant::now() + TRANSFER)
+        .await;
+    // The successor cannot call this node either, so a success may look like a timeout.
+    if let Err(error) = handed
+        && !members.contacts.has_ended(status.term)
+    {
+        tracing::warn!(to, %error, "leadership could not be handed over");
+        tokio::time::sleep(FAILED).await;
+        return Err(Failure::new(
+            Reason::NoLeader,
+            format!("node {to} did not take over: {error}"),
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_consensus::MemberRole;
+
+    use super::*;
+    use crate::spares::testing::{member, status};
+
+    /// The successor of node 1, if nodes 2 and 3 cannot call these nodes.
+    fn successor(rounds: u32, silent: [&[NodeId]; 2]) -> Option<NodeId> {
+        let mut status = status((1..=3).map(|id| member(id, MemberRole::Voter, Some(0))).collect());
+        status.voter_sets = vec![vec![1, 2, 3]];
+        let contacts = Contacts::default();
+        for (node_id, silent) in (2..).zip(silent) {
+            let report = ReportReply {
+                node_id,
+                silent_members: silent.to_vec(),
+                lacks_leader: silent.contains(&1),
+                ..ReportReply::default()
+            };
+            (0..rounds).for_each(|_| contacts.heard(1, &report));
+        }
+        contacts.successor(&status)
+    }
+
+    #[test]
+    fn a_leader_hands_over_only_if_that_helps() {
+        assert_eq!(successor(2, [&[1], &[1]]), Some(2));
+        assert_eq!(successor(2, [&[1, 3], &[1]]), Some(3));
+        assert_eq!(successor(1, [&[1], &[1]]), None, "an outage has just ended");
+        assert_eq!(successor(2, [&[1], &[]]), None, "a majority can call");
+        assert_eq!(successor(2, [&[1, 3], &[1, 2]]), None, "no other could lead");
+    }
+}

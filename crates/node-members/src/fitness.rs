@@ -1,0 +1,87 @@
+//! The leader is a node that can take writes.
+//!
+//! Raft elects any voter whose log is long enough. So each node says in its reports what would make
+//! it refuse writes. A leader with such an obstacle hands over to a voter without one. If there is
+//! none, it stays.
+
+use std::time::Duration;
+
+use holdfast_markers::reached;
+use holdfast_node_shard::Shard;
+use holdfast_wire::internal::ReportReply;
+use tokio::time::Instant;
+
+use super::leadership::other_voters;
+
+/// How long a transfer may take.
+const TRANSFER: Duration = Duration::from_secs(3);
+/// The pause after a transfer has failed, because each attempt may interrupt the other writes.
+const FAILED: Duration = Duration::from_secs(10);
+/// How long a node that has just started may take to open its keys.
+const OPENING: Duration = Duration::from_secs(5);
+
+/// Why a node would refuse writes as the leader.
+#[derive(Debug, thiserror::Error)]
+pub enum Obstacle {
+    #[error("{0}")]
+    Clock(String),
+    #[error("its disk is nearly full")]
+    DiskFull,
+    #[error("it lacks a key for secrets")]
+    Locked,
+}
+
+/// This node's obstacle, if it has one.
+pub fn obstacle(shard: &Shard) -> Option<Obstacle> {
+    let clock = shard.clock_fault().map(Obstacle::Clock);
+    clock
+        .or_else(|| shard.node.disk.nearly_full().then_some(Obstacle::DiskFull))
+        .or_else(|| {
+            (shard.node.started.elapsed() >= OPENING && shard.is_locked()).then_some(Obstacle::Locked)
+        })
+}
+
+/// Whether the member with this report would take writes, and is willing to.
+pub(super) fn is_fit(report: &ReportReply) -> bool {
+    // Releases before 0.5.0 report only their disk.
+    !report.draining && !report.disk_nearly_full && report.unfit.is_empty()
+}
+
+/// The attempts of one node to hand over.
+#[derive(Default)]
+pub(super) struct Handover {
+    failed: Option<Instant>,
+}
+
+impl Handover {
+    /// Hands over if this node leads, has an obstacle, and another voter has none.
+    pub(super) async fn if_unfit(&mut self, shard: &Shard) {
+        let is_resting = self.failed.is_some_and(|failed| failed.elapsed() < FAILED);
+        if !shard.leadership().is_me || is_resting {
+            return;
+        }
+        let Some(obstacle) = obstacle(shard) else { return };
+        let deadline = Instant::now() + TRANSFER;
+        let others = other_voters(shard, &shard.group.status(), deadline).await;
+        // A voter of an earlier release does not report that its clock is as wrong as this one.
+        let shares_clock = |report: &ReportReply| {
+            let apart_ms = report.wall_ms.abs_diff(shard.node.clock.now().0);
+            matches!(obstacle, Obstacle::Clock(_)) && apart_ms <= shard.node.config.limits.clock_offset_ms_max
+        };
+        let reports = others.into_iter().filter_map(|(_, report)| report);
+        let fit = reports.filter(|report| is_fit(report) && !shares_clock(report));
+        let Some(to) = fit
+            .max_by_key(|report| report.last_log_index)
+            .map(|report| report.node_id)
+        else {
+            return;
+        };
+        reached!("leadership.unfit-leader-hands-over");
+        tracing::warn!(to, "this node hands leadership over, because {obstacle}");
+        if let Err(error) = shard.group.transfer_leadership(Some(to), &[], deadline).await {
+            tracing::warn!(to, %error, "leadership could not be handed over");
+            // A wrong clock stops all writes, so another attempt interrupts none.
+            self.failed = (!matches!(obstacle, Obstacle::Clock(_))).then(Instant::now);
+        }
+    }
+}

@@ -1,0 +1,296 @@
+//! Creates the cluster, once.
+//!
+//! An empty directory does not show whether a cluster is new or a disk is lost. So a founder
+//! creates the cluster only if no other node (`founders`) and no backup place knows the cluster's
+//! id. With `cluster.found = "on-command"`, it also waits for an operator.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_backup::Place;
+use holdfast_consensus::{Directory, GroupStatus, InitializeError, MemberRole, PeerAddresses};
+use holdfast_markers::{crash_point, planted};
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_config::{Config, ConfigProblem, Found};
+use holdfast_node_shard::Shard;
+use holdfast_node_transport::start_error::StartError;
+use holdfast_types::NodeId;
+use holdfast_wire::convert::members::Excused;
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use tokio::time::Instant;
+
+use super::Members;
+use super::founders::{self, Obstacle};
+use super::joining::{has_data, joined};
+
+/// How long a node that has not joined waits before it asks again.
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+/// The same after it has asked the backup place, whose requests cost money.
+const ASK_PLACE_AGAIN: Duration = Duration::from_secs(5);
+/// How long the backup place may take to answer.
+const PLACE: Duration = Duration::from_secs(60);
+/// How long a node waits for other nodes before it raises an alarm.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The same for a node that is no founder. An operator may be about to add it.
+const PATIENCE_UNTIL_ADDED: Duration = Duration::from_secs(600);
+/// Members that run have called a node within this time after its start.
+const LISTEN: Duration = Duration::from_secs(5);
+
+/// Who wants the cluster to be created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wish {
+    /// The node's configuration.
+    Configured,
+    /// An operator. The backup place has `patience` to answer.
+    Commanded { excused: Excused, patience: Duration },
+}
+
+/// Refuses to start a founder that can never join. Creates the cluster if that needs no wait.
+pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
+    let config = &shard.node.config;
+    if has_data(shard) || !config.is_founder() {
+        return Ok(());
+    }
+    if cannot_return(config) && config.cluster.found == Found::AtFirstStart {
+        listen_for_members(shard).await?;
+    }
+    // A place may take long to answer, so `until_joined` asks it.
+    let result = match config.ledger_place() {
+        Some(_) => founders::all_empty(shard).await.map(drop),
+        None => found(shard, Wish::Configured).await,
+    };
+    match result {
+        Err(Obstacle::Hopeless(error)) => Err(error),
+        // `until_joined` meets the obstacle again, and reports it.
+        _ => Ok(()),
+    }
+}
+
+/// Whether the node should return by itself after the loss of its disk, but knows no other node.
+fn cannot_return(config: &Config) -> bool {
+    config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.joins_others()
+}
+
+/// Gives the members of an existing cluster time to call a node that cannot ask them.
+async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
+    let has_failed = tokio::time::timeout(LISTEN, shard.node.fatal.wait())
+        .await
+        .is_ok();
+    match shard.group.called_by_member() {
+        Some(node) if has_failed || !has_data(shard) => Err(StartError::Config(vec![ConfigProblem {
+            field: "cluster.join".to_owned(),
+            message: format!(
+                "must name other members: this node has no data, node {node} has called it as a member of the cluster, \
+                 and automation.rebuild_empty knows no node to ask for a new id"
+            ),
+        }])),
+        _ => Ok(()),
+    }
+}
+
+/// Says why an empty node that is no founder waits, unless a member answers in `cluster.join`. A
+/// new node looks like one without its volume, so it only warns at first.
+async fn until_added(members: &Members) {
+    let (shard, began, mut has_warned) = (&members.shard, Instant::now(), false);
+    let why = "no member has added it. If it has run before or was restored, check its volume and node.data_dir. If \
+               it is new, add it with `holdfast cluster add-learner`, or check cluster.join";
+    loop {
+        tokio::time::sleep(PATIENCE).await;
+        if has_data(shard) {
+            return;
+        }
+        let is_alone = !matches!(founders::none_to_join(shard).await, Err(Obstacle::Exists(_)));
+        if is_alone && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(why, "this node has no data and is waiting");
+        }
+        let is_late = is_alone && began.elapsed() >= PATIENCE_UNTIL_ADDED;
+        *members.founding_obstacle.lock() = is_late.then(|| why.to_owned());
+    }
+}
+
+/// Runs until this node has joined. A founder creates the cluster once it may, and stops if it can
+/// never join.
+pub async fn until_joined(members: Arc<Members>) {
+    let (shard, began) = (&members.shard, Instant::now());
+    if !shard.node.config.is_founder() {
+        return until_added(&members).await;
+    }
+    while !joined(shard) {
+        let result = match has_data(shard) {
+            false => found(shard, Wish::Configured).await,
+            true => founders::may_still_join(shard).await,
+        };
+        let pause = match result {
+            Err(Obstacle::PlaceKnows(_) | Obstacle::PlaceIsSilent(_)) => ASK_PLACE_AGAIN,
+            _ => ASK_AGAIN,
+        };
+        let why = match result {
+            Err(Obstacle::Hopeless(error)) if !joined(shard) => {
+                return shard.node.fatal.report(error.to_string());
+            }
+            Err(Obstacle::Exists(_) | Obstacle::Nodes(_)) if began.elapsed() < PATIENCE => None,
+            result => result.err().map(|obstacle| obstacle.to_string()),
+        };
+        *members.founding_obstacle.lock() = why;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Carries out InitCluster. Returns whether this call has created the cluster.
+pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> Result<bool, Failure> {
+    if has_data(shard) {
+        return Ok(false);
+    }
+    let patience = deadline.left() / 2;
+    let result = match shard.node.config.is_founder() {
+        true => found(shard, Wish::Commanded { excused, patience }).await,
+        false => match founders::none_to_join(shard).await {
+            exists @ Err(Obstacle::Exists(_)) => exists,
+            _ => Err(Obstacle::NoFounder),
+        },
+    };
+    match result {
+        Ok(()) => Ok(true),
+        Err(Obstacle::Exists(_) | Obstacle::Hopeless(StartError::IdUsed { .. })) => Ok(false),
+        Err(obstacle @ (Obstacle::Nodes(_) | Obstacle::PlaceIsSilent(_))) => {
+            Err(Failure::new(Reason::NodeNotServing, obstacle.to_string()))
+        }
+        Err(obstacle) => Err(Failure::new(Reason::FoundingRefused, obstacle.to_string())),
+    }
+}
+
+/// Creates the cluster, unless something shows that it may exist.
+///
+/// The founders are asked twice, because one round of answers is not a consistent snapshot. A
+/// founder that is still empty in the second round was empty throughout the first.
+async fn found(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
+    let first = founders::all_empty(shard).await?;
+    if !planted!("founds-again") {
+        is_unknown(shard, wish).await?;
+    }
+    if founders::all_empty(shard).await? != first {
+        return Err(Obstacle::Nodes(
+            "a founder has just got another data directory".to_owned(),
+        ));
+    }
+    initialize(shard, &first).await
+}
+
+/// Checks all that may know the cluster, apart from its founders.
+async fn is_unknown(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
+    let config = &shard.node.config;
+    if let Some(node) = shard.group.called_by_member() {
+        return Err(Obstacle::Exists(format!("node {node}")));
+    }
+    if wish == Wish::Configured && config.cluster.found == Found::OnCommand {
+        return Err(Obstacle::NoCommand);
+    }
+    let (excused, patience) = match wish {
+        Wish::Configured => (Excused::default(), PLACE),
+        Wish::Commanded { excused, patience } => (excused, patience),
+    };
+    match founders::none_to_join(shard).await {
+        Err(Obstacle::Nodes(_)) if excused.nodes => {
+            tracing::warn!("an operator creates the cluster although an address in cluster.join is silent");
+        }
+        result => result?,
+    }
+    let Some(place) = config.ledger_place() else {
+        return Ok(());
+    };
+    let cluster_id = config.cluster_id().to_string();
+    let knows = async { Place::open(place)?.briefly().knows(&cluster_id).await };
+    let knows = match tokio::time::timeout(patience, Box::pin(knows)).await {
+        Ok(knows) => knows.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("{place} has not answered within {patience:.0?}")),
+    };
+    match knows {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Obstacle::PlaceKnows(place.to_owned())),
+        Err(error) if excused.place => {
+            tracing::warn!(%error, "an operator creates the cluster although the backup place cannot be asked");
+            Ok(())
+        }
+        Err(error) => Err(Obstacle::PlaceIsSilent(error)),
+    }
+}
+
+/// Stores the first membership. All founders would store the same, so none has to be first.
+async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) -> Result<(), Obstacle> {
+    let founders = shard.node.config.cluster.initial_members.iter();
+    let members = founders.map(|member| {
+        let addresses = PeerAddresses {
+            directory: directories.get(&member.id).copied(),
+            ..member.addresses()
+        };
+        (member.id, addresses)
+    });
+    let members = members.collect();
+    match shard.group.initialize(members).await {
+        Ok(()) => {
+            crash_point!("start.founded").await;
+            tracing::info!("this node has stored the first membership of a new cluster");
+            Ok(())
+        }
+        Err(InitializeError::AlreadyInitialized) => Err(founders::have_voted(&[shard.node.id()])),
+        Err(InitializeError::Refused(why) | InitializeError::Stopped(why)) => {
+            Err(StartError::Found(shard.node.fatal.reason().unwrap_or(why)).into())
+        }
+    }
+}
+
+/// The alarms about a cluster that is not founded, was founded twice, or could be.
+pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item = Condition> {
+    let obstacle = members.founding_obstacle.lock().clone();
+    let waits = obstacle.filter(|_| !has_data(&members.shard));
+    let two = members
+        .shard
+        .group
+        .two_clusters()
+        .or_else(|| members.shard.founded_again());
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter);
+    let found = [
+        (
+            v1::AlarmKind::NotFounded,
+            waits.map(|why| format!("this node has no data and is waiting: {why}")),
+        ),
+        (v1::AlarmKind::TwoClusters, two.map(|two| two.to_string())),
+        (
+            v1::AlarmKind::MayFoundAgain,
+            risk(&members.node.config, voters.count()),
+        ),
+    ];
+    found.into_iter().filter_map(|(kind, what)| {
+        Some(Condition {
+            kind,
+            member: None,
+            what: what?,
+        })
+    })
+}
+
+/// What this configuration would do wrong with an empty disk, in a cluster with so many voters.
+fn risk(config: &Config, voters: usize) -> Option<String> {
+    let founders = config.cluster.initial_members.len();
+    // A folder may be unmounted together with the disk, and then looks like a new one.
+    let has_bucket = config.ledger_place().is_some_and(Place::is_bucket);
+    let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.joins_others();
+    if cannot_return(config) && voters > 1 {
+        let what = "with an empty disk, this node would not find its cluster. Under [cluster], replace initial_members \
+                    by `join` with the peer addresses of the other voters, and restart the node";
+        return Some(what.to_owned());
+    }
+    (!is_guarded && (1..=voters / 2).contains(&founders)).then(|| {
+        format!(
+            "cluster.initial_members names only {founders} of {voters} voters. With empty disks, they would found a \
+             second cluster. Add `found = \"on-command\"` under [cluster], and restart the node"
+        )
+    })
+}

@@ -1,0 +1,168 @@
+//! Which id a node starts with.
+//!
+//! A node whose directory is empty may have had votes and log entries, so it must not take part
+//! under its old id. Before it starts, it asks the members that its configuration names. If they
+//! remember the id and `automation.rebuild_empty` allows it, the node takes the next id of its
+//! line. `rebuilding` then puts it in the place of the node that it was.
+//!
+//! Safety does not rest on these answers. Members refuse a used id by the name of its directory,
+//! and the node then asks again at its next start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_consensus::{Directory, Owner};
+use holdfast_markers::{planted, reached};
+use holdfast_node_config::Config;
+use holdfast_node_shard::Shard;
+use holdfast_node_shard::node::Node;
+use holdfast_node_transport::Tls;
+use holdfast_node_transport::peers::Peers;
+use holdfast_node_transport::start_error::StartError;
+use holdfast_storage::engine::Engine;
+use holdfast_types::{NodeId, REBUILD_STEP, former_ids};
+use holdfast_wire::internal::{CheckIdReply, CheckIdRequest};
+use tokio::time::Instant;
+
+use super::{joining, leadership, roster};
+
+/// How long a majority may take to confirm an answer. It includes an election.
+const CONFIRM: Duration = Duration::from_secs(2);
+/// How long a member may take to answer.
+const ASK: Duration = Duration::from_secs(5);
+/// How long a node waits for a majority, before it leaves further attempts to its supervisor.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The pause between two attempts.
+const ASK_AGAIN: Duration = Duration::from_millis(500);
+
+/// Gives the configuration the id with which the node starts.
+pub async fn choose(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>) -> Result<(), StartError> {
+    let Some(owner) = Owner::of(engine, config.cluster_id())? else {
+        return Ok(());
+    };
+    match owner.identity {
+        Some((id, _)) if former_ids(id).contains(&config.node.id) => config.renumber(id),
+        // The directory is another node's, which consensus reports.
+        Some((id, _)) if id != config.node.id => return Ok(()),
+        _ => {}
+    }
+    if !owner.is_empty {
+        return Ok(());
+    }
+    let old_id = config.node.id;
+    let new_id = usable_id(config, owner.identity.map(|(_, directory)| directory), tls).await?;
+    if new_id != old_id && !planted!("emptied-node-keeps-its-id") {
+        reached!("numbering.empty-node-renumbered");
+        owner.renumber(engine, config.cluster_id(), new_id).await?;
+        config.renumber(new_id);
+        tracing::warn!(
+            old_id,
+            new_id,
+            "this node has lost its data. automation.rebuild_empty allows it to begin again, so it takes a new id and \
+             gets the state from the other nodes"
+        );
+    }
+    Ok(())
+}
+
+/// The id that a node without data may use. It keeps its own unless a member remembers that.
+async fn usable_id(
+    config: &Config,
+    directory: Option<Directory>,
+    tls: Option<&Tls>,
+) -> Result<NodeId, StartError> {
+    let (node, may_rebuild) = (config.node.id, config.automation.rebuild_empty);
+    let peers = Peers::new(config.cluster_id(), node, tls.cloned(), 1 << 20);
+    let give_up = Instant::now() + PATIENCE;
+    loop {
+        match objection(config, &peers, directory).await {
+            None => return Ok(node),
+            Some(CheckIdReply { running_at: peer, .. }) if !peer.is_empty() => {
+                return Err(StartError::IdInUse { node, peer });
+            }
+            Some(_) if !may_rebuild => return Err(StartError::IdUsed { node }),
+            Some(answer) if answer.confirmed => return Ok(answer.node_id),
+            Some(_) if Instant::now() >= give_up => {
+                reached!("numbering.no-majority");
+                return Err(StartError::NoMajority { node });
+            }
+            Some(_) => tokio::time::sleep(ASK_AGAIN).await,
+        }
+    }
+}
+
+/// Stops a node that has started without an answer, once it learns that its id is used. The members
+/// may know it by a later id, and then never call it by this one.
+pub async fn ask_until_added(shard: Arc<Shard>) {
+    let Node {
+        config, peers, fatal, ..
+    } = &*shard.node;
+    while !joining::has_data(&shard) {
+        tokio::time::sleep(ASK).await;
+        let objection = objection(config, peers, Some(shard.group.directory())).await;
+        if objection.is_some_and(|answer| answer.confirmed) && !joining::has_data(&shard) {
+            return fatal.report(StartError::IdUsed { node: config.node.id }.to_string());
+        }
+    }
+}
+
+/// Asks the members that the configuration names. `None`: none of them objects to the node's id.
+async fn objection(config: &Config, peers: &Peers, directory: Option<Directory>) -> Option<CheckIdReply> {
+    let founders = config.cluster.initial_members.iter();
+    let founders = founders.filter(|_| config.automation.rebuild_empty);
+    let seeds: BTreeSet<&String> = founders
+        .map(|founder| &founder.peer)
+        .chain(&config.cluster.join)
+        .collect();
+    let mut asked = Vec::new();
+    for seed in seeds {
+        let Ok(mut client) = peers.client(seed) else {
+            continue;
+        };
+        let request = CheckIdRequest {
+            header: Some(peers.header(0)),
+            directory: directory.map(Vec::from).unwrap_or_default().into(),
+        };
+        asked.push(async move {
+            let reply = tokio::time::timeout(ASK, client.check_id(request)).await;
+            Some(reply.ok()?.ok()?.into_inner())
+        });
+    }
+    let answers = join_all(asked).await.into_iter().flatten();
+    let best = answers.max_by_key(|answer| (!answer.running_at.is_empty(), answer.confirmed, answer.node_id));
+    best.filter(|answer| answer.node_id != config.node.id)
+}
+
+/// Answers a node without data that wants to start as `node`, with this directory.
+pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdReply {
+    let group = &shard.group;
+    let confirmed = shard.is_member() && group.read_barrier(Instant::now() + CONFIRM).await.is_ok();
+    let status = group.status();
+    let is_member = |id: NodeId| status.members.iter().any(|member| member.id == id);
+    // A member that has not stored anything yet keeps its id, if it has kept its directory.
+    let is_other = |id| id != node || group.directory_of(id).is_some_and(|known| known != directory);
+    let is_passed = |id: &NodeId| {
+        status
+            .members
+            .iter()
+            .any(|member| former_ids(member.id).contains(id))
+    };
+    let is_used =
+        |id: &NodeId| roster::used(shard, *id) || is_passed(id) || (is_member(*id) && is_other(*id));
+    let line = std::iter::successors(Some(node), |id| id.checked_add(REBUILD_STEP));
+    let used: Vec<NodeId> = line.take_while(is_used).collect();
+    let mut running_at = String::new();
+    for member in status.members.iter().filter(|member| used.contains(&member.id)) {
+        let report = leadership::report(shard, &status, member.id, Instant::now() + ASK).await;
+        if report.is_some() {
+            running_at.clone_from(&member.addresses.peer);
+        }
+    }
+    CheckIdReply {
+        node_id: used.last().map_or(node, |last| last.saturating_add(REBUILD_STEP)),
+        confirmed,
+        running_at,
+    }
+}

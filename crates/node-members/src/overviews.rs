@@ -1,0 +1,59 @@
+//! Asks the other members for what operators see of them.
+
+use std::time::Duration;
+
+use holdfast_consensus::PeerAddresses;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_types::NodeId;
+use holdfast_wire::internal::ObserveRequest;
+use holdfast_wire::v1;
+use tonic::Code;
+
+/// How long another member may take to respond.
+pub const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The overviews of the other members. That of a member which does not respond has only an error.
+pub async fn of_others(shard: &Shard, deadline: Deadline, with_history: bool) -> Vec<v1::NodeOverview> {
+    let patience = deadline.for_hop().min(PATIENCE);
+    let me = shard.node.id();
+    let others = shard.group.members().into_iter().filter(|(id, _)| *id != me);
+    let asking = others.map(|(id, addresses)| ask(shard, id, addresses, patience, with_history));
+    futures::future::join_all(asking).await
+}
+
+async fn ask(
+    shard: &Shard,
+    node_id: NodeId,
+    addresses: PeerAddresses,
+    patience: Duration,
+    with_history: bool,
+) -> v1::NodeOverview {
+    let answer = async {
+        let client = shard.node.peers.client(&addresses.peer);
+        let mut client = client.map_err(Failure::for_node)?;
+        let mut request = tonic::Request::new(ObserveRequest {
+            header: Some(shard.header(node_id)),
+            with_history,
+        });
+        request.set_timeout(patience);
+        client.observe(request).await
+    };
+    let error = match tokio::time::timeout(patience, answer).await {
+        Ok(Ok(reply)) => match reply.into_inner().overview {
+            Some(overview) => return overview,
+            None => "it sent an empty response".to_owned(),
+        },
+        Ok(Err(status)) if status.code() == Code::Unimplemented => {
+            "it runs an earlier release, which does not report this".to_owned()
+        }
+        Ok(Err(status)) => format!("it does not respond: {}", status.message()),
+        Err(_) => format!("it did not respond within {} ms", patience.as_millis()),
+    };
+    v1::NodeOverview {
+        node_id,
+        error,
+        ..v1::NodeOverview::default()
+    }
+}

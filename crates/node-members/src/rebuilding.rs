@@ -1,0 +1,283 @@
+//! Brings nodes back that were rebuilt after their data was damaged or lost.
+//!
+//! Such a node may have lost votes and log entries that the other members rely on, so it must not
+//! vote under its old id again. `holdfast serve` starts it without data and under a new id, at its
+//! old addresses. Members that still call the old node there learn the new id from the refusal. The
+//! leader then adds the new node as a learner. Once this has caught up, it gets the vote of the old
+//! node, which is removed.
+//!
+//! The leader makes the same changes as an operator would, with the same checks. It brings back one
+//! node at a time.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::{Call, context_of_the_cluster};
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_transport::peers::NODE_ID;
+use holdfast_types::NodeId;
+use holdfast_wire::status::ErrorView;
+use holdfast_wire::v1;
+use parking_lot::{Mutex, MutexGuard};
+use tonic::Status;
+
+use crate::changes::take_in_rebuilt;
+use crate::{Members, spares};
+
+/// How long a change may take.
+const CHANGE: Duration = Duration::from_secs(60);
+/// The pause after a change was refused.
+const REFUSED: Duration = Duration::from_secs(10);
+/// The fact in a refusal that lists the ids that the refusing node had before it was rebuilt.
+const FORMER_IDS: &str = "former_node_ids";
+/// The reason that is logged for the changes.
+const WHY: &str = "its data was damaged or lost, and it was rebuilt";
+
+/// The damaged data that a node has kept since it was rebuilt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DamagedData {
+    /// Its directory.
+    pub directory: PathBuf,
+    /// Its size, bytes.
+    pub bytes: u64,
+}
+
+/// What this node knows about nodes that were rebuilt, itself included.
+#[derive(Debug, Default)]
+pub struct Rebuilding {
+    /// The ids that this node had before it was rebuilt, the last one at the end.
+    former_ids: OnceLock<Vec<NodeId>>,
+    damaged_data: Mutex<Option<DamagedData>>,
+    /// Members that were rebuilt, and the ids that they have now.
+    rebuilt: Mutex<BTreeMap<NodeId, NodeId>>,
+}
+
+impl Rebuilding {
+    /// Notes that this node was rebuilt. Only the first call has an effect.
+    pub fn was(&self, former_ids: Vec<NodeId>) {
+        drop(self.former_ids.set(former_ids));
+    }
+
+    /// Replaces what is known about this node's damaged data. `None`: it has none.
+    pub fn keeps(&self, damaged: Option<DamagedData>) {
+        *lock(&self.damaged_data) = damaged;
+    }
+
+    /// The size of this node's damaged data, bytes.
+    pub fn damaged_bytes(&self) -> u64 {
+        lock(&self.damaged_data).as_ref().map_or(0, |data| data.bytes)
+    }
+
+    /// Notes how a call for `member` ended: a node that was rebuilt refuses it.
+    pub(crate) fn note(&self, member: NodeId, refusal: Option<&Status>) {
+        let mut rebuilt = lock(&self.rebuilt);
+        match refusal.and_then(|refusal| new_id(refusal, member)) {
+            Some(new) => drop(rebuilt.insert(member, new)),
+            None => drop(rebuilt.remove(&member)),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock()
+}
+
+/// Adds the former ids of this node, if it was rebuilt, to the refusal of a call for another node.
+pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
+    match (members.rebuilding.former_ids.get(), refusal) {
+        (Some(former), Failure::Here(problem)) => {
+            let former: Vec<String> = former.iter().map(ToString::to_string).collect();
+            (*problem).fact(FORMER_IDS, former.join(",")).into()
+        }
+        (_, refusal) => refusal,
+    }
+}
+
+/// The present id of the node that refused a call for `member`, if it was that member before.
+fn new_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
+    let view = ErrorView::of(refusal)?;
+    let mut former = view.metadata.get(FORMER_IDS)?.split(',');
+    if !former.any(|id| id.parse::<NodeId>() == Ok(member)) {
+        return None;
+    }
+    view.metadata.get(NODE_ID)?.parse().ok()
+}
+
+/// A change of the members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Adds `new` as a learner, at the addresses of `old`.
+    TakeIn { old: NodeId, new: NodeId },
+    /// Gives `new` the vote of `old`.
+    Replace { old: NodeId, new: NodeId },
+    /// Removes a member that had no vote.
+    Remove(NodeId),
+}
+
+/// Makes the next change that brings a rebuilt node back. A duty of the leader.
+pub async fn bring_back(members: &Members) -> Result<(), Failure> {
+    let status = members.shard.group.status();
+    let rebuilt = lock(&members.rebuilding.rebuilt).clone();
+    let Some(step) = next(&status, &rebuilt) else {
+        return Ok(());
+    };
+    if let Err(failure) = take(&members.calls, &status, step).await {
+        let refusal = failure.clone().for_node();
+        let why = refusal.message();
+        tracing::warn!(?step, why, "a node that was rebuilt cannot be brought back yet");
+        tokio::time::sleep(REFUSED).await;
+        return Err(failure);
+    }
+    Ok(())
+}
+
+/// The change that is due. `rebuilt`: the members that were rebuilt, and their present ids.
+fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Step> {
+    if status.membership_changing() || !status.membership_committed {
+        return None;
+    }
+    let member = |id: NodeId| status.members.iter().find(|member| member.id == id);
+    let pairs: Vec<(&MemberStatus, NodeId)> = rebuilt
+        .iter()
+        .filter_map(|(old, new)| Some((member(*old)?, *new)))
+        .collect();
+    // A node that lost its data again while it caught up has two former selves at its address.
+    let has_twin = |new: NodeId| pairs.iter().filter(|(_, other)| *other == new).count() > 1;
+    let mut outdated = pairs
+        .iter()
+        .filter(|(old, new)| old.role == MemberRole::Learner && has_twin(*new));
+    if let Some((old, _)) = outdated.next() {
+        return Some(Step::Remove(old.id));
+    }
+    // One node after the other: the next one is added once this one has replaced its former self.
+    let begun = pairs.iter().find(|(_, new)| member(*new).is_some());
+    let (old, new) = *begun.or(pairs.first())?;
+    match member(new) {
+        None => Some(Step::TakeIn { old: old.id, new }),
+        Some(_) if old.role == MemberRole::Learner => Some(Step::Remove(old.id)),
+        Some(found) if found.role == MemberRole::Voter || spares::is_ready(status, found) => {
+            Some(Step::Replace { old: old.id, new })
+        }
+        Some(_) => None,
+    }
+}
+
+/// Carries out a change as if an operator had requested it.
+async fn take(calls: &Calls, status: &GroupStatus, step: Step) -> Result<(), Failure> {
+    let call = Call::of_the_cluster(CHANGE);
+    match step {
+        Step::TakeIn { old, new } => Box::pin(take_in_rebuilt(&calls.writer, &call, (old, new), WHY)).await,
+        Step::Replace { old, new } => spares::replace(calls, &call, status, (old, new), WHY).await,
+        Step::Remove(node_id) => {
+            let request = v1::RemoveMemberRequest {
+                node_id,
+                expected_membership_id: status.membership_id.clone(),
+                context: Some(context_of_the_cluster(WHY)),
+                ..v1::RemoveMemberRequest::default()
+            };
+            Box::pin(request.run(calls, &call, None)).await.map(drop)
+        }
+    }
+}
+
+/// The alarm of a node that was rebuilt. It lasts until the node is a member and an operator has
+/// deleted the damaged data.
+pub fn condition(members: &Members) -> Option<Condition> {
+    let former = members.rebuilding.former_ids.get()?.last()?;
+    let me = members.node.id();
+    let damaged = lock(&members.rebuilding.damaged_data).clone();
+    let what = match damaged {
+        _ if !members.shard.is_member() => format!(
+            "the data of node {former} was damaged or lost, so the node begins again as node {me}. It waits until the leader \
+             adds it. If node {former} is no longer a member, add this node with `holdfast cluster add-learner {me}`"
+        ),
+        Some(DamagedData { directory, bytes }) => format!(
+            "this node was node {former} until its data was damaged, and was rebuilt from the other nodes. Check its disk and \
+             memory, then delete {} ({} MiB). While this directory exists, the node is not rebuilt again",
+            directory.display(),
+            bytes.div_ceil(1 << 20)
+        ),
+        None => return None,
+    };
+    Some(Condition {
+        kind: v1::AlarmKind::NodeRebuilt,
+        member: None,
+        what,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_wire::status::{Problem, Reason};
+
+    use super::*;
+    use crate::spares::testing::{member, status};
+
+    #[test]
+    fn a_refusal_tells_the_new_id_of_a_node_that_was_rebuilt() {
+        let refusal = Problem::new(Reason::NotLeader, "this is node 1000003").fact(NODE_ID, 1_000_003);
+        assert_eq!(new_id(&refusal.to_status(), 3), None, "a wrong address");
+        let refusal = refusal.fact(FORMER_IDS, "3,4").to_status();
+        assert_eq!(new_id(&refusal, 3), Some(1_000_003));
+        assert_eq!(new_id(&refusal, 5), None);
+
+        let known = Rebuilding::default();
+        known.note(3, Some(&refusal));
+        assert_eq!(lock(&known.rebuilt).get(&3), Some(&1_000_003));
+        known.note(3, None);
+        assert!(lock(&known.rebuilt).is_empty(), "node 3 itself has answered");
+    }
+
+    #[test]
+    fn a_rebuilt_node_joins_catches_up_and_gets_its_vote_back() {
+        use MemberRole::{Learner, Voter};
+        let rebuilt = BTreeMap::from([(3, 13)]);
+        let mut members = vec![
+            member(1, Voter, None),
+            member(2, Voter, Some(0)),
+            member(3, Voter, None),
+        ];
+        let next = |members: &[MemberStatus]| next(&status(members.to_vec()), &rebuilt);
+        assert_eq!(next(&members[..2]), None, "node 3 was removed");
+        assert_eq!(next(&members), Some(Step::TakeIn { old: 3, new: 13 }));
+
+        let mut new = member(13, Learner, Some(0));
+        new.matched = Some(10);
+        members.push(new);
+        assert_eq!(next(&members), None, "it is catching up");
+        members[3] = member(13, Learner, Some(0));
+        assert_eq!(next(&members), Some(Step::Replace { old: 3, new: 13 }));
+
+        // A spare was rebuilt, and remains one.
+        members[2] = member(3, Learner, None);
+        assert_eq!(next(&members), Some(Step::Remove(3)));
+    }
+
+    #[test]
+    fn a_node_may_lose_its_data_again_while_it_catches_up() {
+        let mut members: Vec<_> = (1..=3).map(|id| member(id, MemberRole::Voter, None)).collect();
+        members.push(member(13, MemberRole::Learner, None));
+        let step = next(&status(members), &BTreeMap::from([(3, 23), (13, 23)]));
+        assert_eq!(step, Some(Step::Remove(13)));
+    }
+
+    #[test]
+    fn nodes_are_rebuilt_one_after_the_other() {
+        use MemberRole::{Learner, Voter};
+        let rebuilt = BTreeMap::from([(2, 12), (3, 13)]);
+        let mut members: Vec<_> = (1..=5).map(|id| member(id, Voter, None)).collect();
+        members.push(member(13, Learner, Some(0)));
+        members[5].matched = Some(10);
+        assert_eq!(next(&status(members.clone()), &rebuilt), None);
+        // Node 13 has replaced node 3.
+        members.remove(2);
+        let step = next(&status(members), &rebuilt);
+        assert_eq!(step, Some(Step::TakeIn { old: 2, new: 12 }));
+    }
+}

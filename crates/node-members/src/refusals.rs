@@ -1,0 +1,69 @@
+//! Why a change of the members or of the leader is refused, as the caller learns it.
+
+use holdfast_consensus::{GroupStatus, MembershipError};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_types::NodeId;
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+
+pub(crate) fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> {
+    if status.members.iter().any(|member| member.id == node) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Reason::MemberNotFound,
+        format!("node {node} is not a member"),
+    ))
+}
+
+/// The failure for a refused change. `otherwise`: the reason for a refusal that has no reason of
+/// its own.
+pub(crate) fn refused(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
+    match error {
+        MembershipError::NotLeader { .. } => shard.not_leader(),
+        MembershipError::Changed { found, .. } => changed(&found),
+        MembershipError::Busy => Failure::new(
+            Reason::MembershipChangeInProgress,
+            "another membership change is in progress, and the leader normally finishes it soon. If it cannot, repeat the \
+             request for that change to complete it, or send the opposite request to undo it",
+        ),
+        MembershipError::QuorumAtRisk { silent, why } => {
+            let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
+            Problem::new(Reason::QuorumAtRisk, why)
+                .fact("silent_node_ids", silent.join(","))
+                .into()
+        }
+        MembershipError::Refused(why) => Failure::new(otherwise, why),
+        MembershipError::Unknown { why } => Problem::new(
+            Reason::OutcomeUnknown,
+            format!("{why}; check the cluster status before you retry"),
+        )
+        .outcome(OutcomeView::Unknown)
+        .into(),
+    }
+}
+
+/// The failure for a refused change that gives `member` a vote or the leadership.
+pub fn refused_member(shard: &Shard, error: MembershipError, member: Option<NodeId>) -> Failure {
+    let MembershipError::Refused(why) = error else {
+        return refused(shard, error, Reason::MemberLags);
+    };
+    let status = shard.group.status();
+    let found = status.members.iter().find(|found| Some(found.id) == member);
+    let problem = Problem::new(Reason::MemberLags, why);
+    match found {
+        Some(found) => problem
+            .fact("lag_entries", status.lag_entries(found).to_string())
+            .into(),
+        None => problem.into(),
+    }
+}
+
+pub(crate) fn changed(current: &str) -> Failure {
+    Problem::new(
+        Reason::MembershipChanged,
+        "the membership is not the one that the request expects",
+    )
+    .fact("current_membership_id", current)
+    .into()
+}

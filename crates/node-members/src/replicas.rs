@@ -1,0 +1,383 @@
+//! Compares the states of the replicas.
+//!
+//! All members apply the same entries by the same rules, so their states have the same digest after
+//! the same entry. If two digests differ, one of the replicas is damaged, for example by faulty
+//! memory. Checksums do not reveal that.
+//!
+//! A node that differs from a voter has a *dispute* with it, and is a *suspect* until a majority of
+//! the voters has judged. A suspect serves nothing and does not stand for election, also after a
+//! restart. A majority judges by having one and the same digest after the disputed entry:
+//!
+//! - If the suspect has that digest, it serves again.
+//! - If it has another one, it stops, and its data directory does not open again.
+//!
+//! Usually all voters answer, and the first comparison judges. A voter that was down has not
+//! reached the disputed entry, and there may be no leader to bring it there. The suspect then has
+//! it rehearse the entries that it lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use holdfast_consensus::{Disputes, NotRehearsed, StateDigest};
+use holdfast_markers::reached;
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_shard::Shard;
+use holdfast_types::NodeId;
+use holdfast_wire::{internal, v1};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::Members;
+
+/// What another member has reported about its replica.
+pub(crate) struct Replica {
+    pub(crate) node: NodeId,
+    /// The last entry that it has applied.
+    pub(crate) applied: u64,
+    /// The digests that its state had after recent entries.
+    pub(crate) digests: Vec<StateDigest>,
+}
+
+/// What the comparisons of this process have found.
+#[derive(Debug, Default)]
+pub(crate) struct Differing(Mutex<Found>);
+
+#[derive(Debug, Default)]
+struct Found {
+    /// The members whose state differed from this node's in the last comparison.
+    nodes: BTreeSet<NodeId>,
+    /// The members against which a majority has confirmed this node. They differ until they stop,
+    /// which is no reason for another dispute.
+    overruled: BTreeSet<NodeId>,
+    /// The voters that cannot judge, because they lack entries that this node no longer has.
+    too_far_behind: BTreeSet<NodeId>,
+}
+
+impl Differing {
+    fn lock(&self) -> MutexGuard<'_, Found> {
+        self.0.lock()
+    }
+}
+
+/// The voters. There are two sets of them while they change.
+struct Voters(Vec<Vec<NodeId>>);
+
+impl Voters {
+    fn contains(&self, node: NodeId) -> bool {
+        self.0.iter().any(|voters| voters.contains(&node))
+    }
+
+    fn have_majority(&self, is_counted: impl Fn(NodeId) -> bool) -> bool {
+        let counted = |voters: &[NodeId]| voters.iter().filter(|node| is_counted(**node)).count();
+        !self.0.is_empty() && self.0.iter().all(|voters| counted(voters) * 2 > voters.len())
+    }
+}
+
+/// The result of comparing this node's state with the others.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Comparison {
+    /// The members whose state differs, with the first entry after which that is known.
+    differing: Disputes,
+    /// The members that had the same state, with the last entry after which that is known.
+    agreeing: BTreeMap<NodeId, u64>,
+    /// A log index after which a majority of the voters have the same state, but not this node.
+    outvoted_at: Option<u64>,
+}
+
+impl Comparison {
+    /// Whether a member had this node's state after all disputed entries. That it had it earlier
+    /// says nothing, because the other side of a dispute had it then, too.
+    fn is_backed_by(&self, node: NodeId, disputes: &Disputes) -> bool {
+        self.agreeing.get(&node) >= disputes.values().max()
+    }
+
+    fn acquits(&self, me: NodeId, disputes: &Disputes, voters: &Voters) -> bool {
+        voters.have_majority(|node| node == me || self.is_backed_by(node, disputes))
+    }
+}
+
+/// Ends the doubts about this node's state if another member has had the same one. Readers wait for
+/// that, so it is done with each answer, without waiting for those of slower members.
+pub(crate) fn confirm_by(shard: &Shard, other: &Replica) {
+    let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
+    if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
+        shard.group.confirm_state(index);
+    } else if other.digests.is_empty() && other.applied > 0 && shard.group.is_state_confirmed() {
+        // Release 0.1.0 reports no digests. The archive of the log must not wait for its upgrade.
+        shard.group.confirm_state(shard.group.applied_index());
+    }
+}
+
+/// Compares this node's state with the others. Begins or ends its disputes, and stops the node if
+/// it is the damaged one. `voter_sets`: those of the membership.
+pub(crate) async fn compare(members: &Members, mut others: Vec<Replica>, voter_sets: Vec<Vec<NodeId>>) {
+    let voters = Voters(voter_sets);
+    if voters.have_majority(|node| node == members.node.id()) {
+        // The only voter needs no one to confirm its state.
+        members
+            .shard
+            .group
+            .confirm_state(members.shard.group.applied_index());
+    }
+    let compared =
+        |others: &[Replica]| comparison(|index| members.shard.group.digest_after(index), others, &voters);
+    let found = compared(&others);
+    if judge(members, &found, &voters).await {
+        return;
+    }
+    let reached = hear_witnesses(members, &found, &mut others, &voters).await;
+    let mut found = compared(&others);
+    found.agreeing.extend(reached);
+    judge(members, &found, &voters).await;
+}
+
+/// Draws the conclusion from a comparison. Returns false if this node needs more evidence.
+async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
+    if let Some(index) = found.outvoted_at {
+        reached!("replicas.outvoted");
+        drop(members.shard.engine.condemn(format!(
+            "after log entry {index}, the state of this node differs from that of a majority of the voters"
+        )));
+        return true;
+    }
+    let mut disputes = members.shard.group.disputes();
+    let was_suspect = !disputes.is_empty();
+    {
+        let mut known = members.differing.lock();
+        known.nodes = found.differing.keys().copied().collect();
+        for (node, index) in &found.differing {
+            if voters.contains(*node) && !known.overruled.contains(node) {
+                disputes.entry(*node).or_insert(*index);
+            }
+        }
+        if found.acquits(members.node.id(), &disputes, voters) {
+            known.overruled.extend(std::mem::take(&mut disputes).into_keys());
+        }
+    }
+    let is_suspect = !disputes.is_empty();
+    if is_suspect && !was_suspect {
+        reached!("replicas.suspected");
+        tracing::error!(
+            ?disputes,
+            "the state of this node differs from that of another voter; it serves nothing until a majority has judged"
+        );
+    } else if was_suspect && !is_suspect {
+        reached!("replicas.acquitted");
+        tracing::warn!("a majority of the voters has the state of this node; it serves again");
+    }
+    members.shard.group.set_disputes(disputes).await;
+    !is_suspect
+}
+
+/// Gets evidence from the voters that have no digest in common with this node after the disputed
+/// entries. The digests of voters that are behind are added to `others`. Returns the voters that
+/// are ahead with a state that this node's log leads to, and their log indexes.
+async fn hear_witnesses(
+    members: &Members,
+    found: &Comparison,
+    others: &mut [Replica],
+    voters: &Voters,
+) -> BTreeMap<NodeId, u64> {
+    let disputes = members.shard.group.disputes();
+    let is_witness =
+        |node| voters.contains(node) && !disputes.contains_key(&node) && !found.is_backed_by(node, &disputes);
+    let (mut reached, mut too_far_behind, mut needs_leader) = (BTreeMap::new(), BTreeSet::new(), false);
+    for other in others.iter_mut().filter(|other| is_witness(other.node)) {
+        let applied = members.shard.group.applied_index();
+        if other.applied < applied {
+            match members.shard.group.rehearse_on(other.node, other.applied).await {
+                Ok(digest) => other.digests.push(digest),
+                Err(NotRehearsed::NeedsLeader) => needs_leader = true,
+                Err(NotRehearsed::Purged) => drop(too_far_behind.insert(other.node)),
+                Err(error) => tracing::debug!(node = other.node, %error, "a voter has not rehearsed entries"),
+            }
+        } else if let Some(newest) = other.digests.iter().max_by_key(|digest| digest.index)
+            && newest.index > applied
+            && members.shard.group.will_reach(*newest).await
+        {
+            reached.insert(other.node, newest.index);
+        }
+    }
+    members.shard.group.stand_despite_suspicion(needs_leader);
+    members.differing.lock().too_far_behind = too_far_behind;
+    reached
+}
+
+/// The alarms about members whose state differs from this node's.
+pub fn conditions(members: &Members) -> Vec<Condition> {
+    let disputes = members.shard.group.disputes();
+    let known = members.differing.lock();
+    let advice = match known.too_far_behind.first() {
+        _ if disputes.is_empty() => {
+            "the one that differs from a majority of the voters stops by itself".to_owned()
+        }
+        None => {
+            "this node serves nothing until a majority of the voters has judged. Start all voters".to_owned()
+        }
+        Some(behind) => format!(
+            "this node serves nothing until a majority of the voters has judged, and node {behind} is too far behind for \
+             that. If there is no other voter, make a new cluster from the node with the right data: `holdfast recover`"
+        ),
+    };
+    let nodes: BTreeSet<_> = known.nodes.iter().chain(disputes.keys()).collect();
+    let about = |node: &NodeId| Condition {
+        kind: v1::AlarmKind::ReplicaDiffers,
+        member: Some(*node),
+        what: format!(
+            "the state of node {node} differs from this node's after the same log entries, so one of the two is damaged; \
+             {advice}"
+        ),
+    };
+    nodes.into_iter().map(about).collect()
+}
+
+/// Whether another node's digest shows that its state differs from this node's, which is news.
+pub fn is_news(members: &Members, node: NodeId, reported: StateDigest) -> bool {
+    let own = members.shard.group.digest_after(reported.index);
+    own.is_some_and(|own| own != reported.digest) && !members.differing.lock().nodes.contains(&node)
+}
+
+pub fn to_message(digest: StateDigest) -> internal::StateDigest {
+    internal::StateDigest {
+        index: digest.index,
+        digest: Bytes::copy_from_slice(&digest.digest),
+    }
+}
+
+/// `None`: the message is malformed.
+pub fn from_message(message: &internal::StateDigest) -> Option<StateDigest> {
+    let digest = message.digest[..].try_into().ok()?;
+    let index = message.index;
+    Some(StateDigest { index, digest })
+}
+
+/// Compares the digests of other members with those that this node had after the same entries.
+fn comparison(own: impl Fn(u64) -> Option<[u8; 16]>, others: &[Replica], voters: &Voters) -> Comparison {
+    let mut found = Comparison::default();
+    let mut votes: BTreeMap<(u64, [u8; 16]), BTreeSet<NodeId>> = BTreeMap::new();
+    for other in others {
+        for &StateDigest { index, digest } in &other.digests {
+            match own(index) {
+                Some(own) if own == digest => {
+                    let last = found.agreeing.entry(other.node).or_insert(index);
+                    *last = index.max(*last);
+                }
+                Some(_) => {
+                    let first = found.differing.entry(other.node).or_insert(index);
+                    *first = index.min(*first);
+                    votes.entry((index, digest)).or_default().insert(other.node);
+                }
+                None => {}
+            }
+        }
+    }
+    found
+        .agreeing
+        .retain(|node, _| !found.differing.contains_key(node));
+    let mut majorities = votes
+        .iter()
+        .filter(|(_, nodes)| voters.have_majority(|node| nodes.contains(&node)));
+    found.outvoted_at = majorities.next().map(|((index, _), _)| *index);
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The digests of a replica that was damaged at the log index `damaged`.
+    fn digests(indexes: &[u64], damaged: Option<u64>) -> Vec<StateDigest> {
+        let of = |index: u64| {
+            let is_damaged = damaged.is_some_and(|damaged| index >= damaged);
+            StateDigest {
+                index,
+                digest: [index as u8 + u8::from(is_damaged) * 100; 16],
+            }
+        };
+        indexes.iter().map(|index| of(*index)).collect()
+    }
+
+    /// What this node remembers.
+    fn own(indexes: &[u64], damaged: Option<u64>) -> impl Fn(u64) -> Option<[u8; 16]> {
+        let digests = digests(indexes, damaged);
+        move |index| {
+            let own = digests.iter().find(|own| own.index == index);
+            own.map(|own| own.digest)
+        }
+    }
+
+    fn replica(node: NodeId, indexes: &[u64], damaged: Option<u64>) -> Replica {
+        Replica {
+            node,
+            applied: indexes.last().copied().unwrap_or_default(),
+            digests: digests(indexes, damaged),
+        }
+    }
+
+    /// The voters 1 to `count`.
+    fn voters(count: u64) -> Voters {
+        Voters(vec![(1..=count).collect()])
+    }
+
+    #[test]
+    fn equal_replicas_may_be_at_different_entries() {
+        let others = [replica(2, &[3, 4], None), replica(3, &[7, 8], None)];
+        let found = comparison(own(&[1, 2, 3], None), &others, &voters(3));
+        let expected = Comparison {
+            agreeing: [(2, 3)].into(),
+            ..Comparison::default()
+        };
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn the_replica_that_differs_from_a_majority_is_the_damaged_one() {
+        let others = [replica(2, &[2, 3], None), replica(3, &[1, 2], None)];
+        let found = comparison(own(&[1, 2, 3], Some(2)), &others, &voters(3));
+        assert_eq!(found.outvoted_at, Some(2));
+        assert!(!found.acquits(1, &found.differing, &voters(3)));
+
+        let others = [replica(2, &[2, 3], Some(2)), replica(3, &[1, 2], None)];
+        let found = comparison(own(&[1, 2, 3], None), &others, &voters(3));
+        assert_eq!((&found.differing, found.outvoted_at), (&[(2, 2)].into(), None));
+        assert!(found.acquits(1, &found.differing, &voters(3)));
+    }
+
+    #[test]
+    fn a_voter_that_has_not_reached_the_disputed_entry_acquits_no_one() {
+        let others = [replica(2, &[2, 3], None), replica(3, &[1], None)];
+        let found = comparison(own(&[1, 2, 3], Some(2)), &others, &voters(3));
+        assert_eq!(found.agreeing, [(3, 1)].into());
+        assert!(!found.acquits(1, &found.differing, &voters(3)));
+    }
+
+    #[test]
+    fn while_the_voters_change_both_sets_must_judge() {
+        let others = [replica(2, &[3], None), replica(3, &[3], Some(1))];
+        let found = comparison(own(&[3], None), &others, &voters(3));
+        let both = |after: [NodeId; 3]| Voters(vec![[1, 2, 3].into(), after.into()]);
+        assert!(found.acquits(1, &found.differing, &both([1, 2, 4])));
+        assert!(!found.acquits(1, &found.differing, &both([1, 3, 4])));
+    }
+
+    #[test]
+    fn without_a_majority_no_replica_stops() {
+        // One of two voters, two voters that report different entries, and two learners.
+        for (others, count, is_acquitted) in [
+            (vec![replica(2, &[2], Some(1))], 2, false),
+            (
+                vec![replica(2, &[2], Some(1)), replica(3, &[3], Some(1))],
+                3,
+                false,
+            ),
+            (
+                vec![replica(11, &[2], Some(1)), replica(12, &[2], Some(1))],
+                1,
+                true,
+            ),
+        ] {
+            let found = comparison(own(&[1, 2, 3], None), &others, &voters(count));
+            assert_eq!((found.differing.len(), found.outvoted_at), (others.len(), None));
+            assert_eq!(found.acquits(1, &found.differing, &voters(count)), is_acquitted);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Node ids are never reused.
+//!
+//! If a node loses its log and votes again under its old id, it can undo what a quorum agreed on
+//! (Alagappan et al., *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). So the
+//! cluster remembers, in replicated rows, which ids have held a part of the log and which were
+//! removed. A removed id cannot be added again. `founders` refuses an empty node whose id has been
+//! used.
+//!
+//! The rows also say where each node runs. That is not in Raft's membership, because earlier
+//! releases could not read it there.
+
+use holdfast_machine::Expect;
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_node_write::Writer;
+use holdfast_node_write::change::{Basis, Decision};
+use holdfast_storage::schema::member::{self as row, Member};
+use holdfast_types::{Location, NodeId};
+use holdfast_wire::status::Reason;
+
+use super::Members;
+
+/// Whether a node id has held a part of the log or was removed, as far as this node has applied the
+/// log.
+pub fn used(shard: &Shard, node: NodeId) -> bool {
+    is_remembered(shard, node, |member| member.joined || member.retired)
+}
+
+/// Whether a node id was removed, or is about to be, as far as this node has applied the log.
+pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
+    is_remembered(shard, node, |member| member.retired)
+}
+
+/// Whether the rows are certainly about this cluster. After `holdfast recover`, the only member has
+/// those of the old cluster until it has applied its log.
+fn is_of_this_cluster(shard: &Shard) -> bool {
+    let status = shard.group.status();
+    status.recovered || status.members.len() > 1
+}
+
+fn is_remembered(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
+    if !is_of_this_cluster(shard) {
+        return false;
+    }
+    match row::read(&*shard.group.view(), node) {
+        Ok(found) => found.is_some_and(|found| so(&found.value)),
+        Err(error) => {
+            drop(shard.stop_on_unreadable_row(&error));
+            false
+        }
+    }
+}
+
+/// Refuses a removed node id.
+pub(crate) fn free(shard: &Shard, node: NodeId) -> Result<(), Failure> {
+    let found =
+        row::read(&*shard.group.view(), node).map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    match found {
+        Some(found) if found.value.retired => {
+            reached!("roster.removed-id-refused");
+            Err(Failure::new(
+                Reason::MemberExists,
+                format!(
+                    "node {node} was a member and has been removed; node ids are never reused, so choose a new one"
+                ),
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Changes the record of a node id. On the leader only.
+pub(crate) async fn remember(
+    writer: &Writer,
+    node: NodeId,
+    change: impl Fn(&mut Member),
+) -> Result<(), Failure> {
+    let changed = writer.change("the record of this node", Basis::Applied, |view| {
+        let found = row::read(&**view, node).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
+        let (before, expect) = match found {
+            Some(found) => (found.value, Expect::Stamp(found.stamp)),
+            None => (Member::default(), Expect::Absent),
+        };
+        let mut after = before.clone();
+        change(&mut after);
+        Ok(match after == before {
+            true => Decision::keep(()),
+            false => Decision::write(row::mutation(node, after, expect), ()),
+        })
+    });
+    changed.await.map(drop)
+}
+
+/// Records every member that is known to hold a part of the log, and where it runs. A duty of the
+/// leader.
+pub async fn keep(members: &Members) -> Result<(), Failure> {
+    let (writer, me) = (&members.writer, members.node.id());
+    let mut locations = members.reported_locations.lock().clone();
+    locations.insert(me, members.node.config.location());
+    for member in writer.shard.group.status().members {
+        let (holds, location) = (
+            member.id == me || member.matched.is_some(),
+            locations.get(&member.id),
+        );
+        let change = |record: &mut Member| {
+            record.joined |= holds;
+            record.location = location.unwrap_or(&record.location).clone();
+        };
+        remember(writer, member.id, change).await?;
+    }
+    load_locations(&writer.shard, None);
+    Ok(())
+}
+
+/// Where a node runs, as far as this node has applied the log.
+pub fn location(shard: &Shard, node: NodeId) -> Result<Location, Failure> {
+    let found = shard.look(|view| row::read(view, node))?;
+    Ok(found.map(|found| found.value.location).unwrap_or_default())
+}
+
+/// Tells consensus where the members run, and a node that is about to become one.
+pub fn load_locations(shard: &Shard, joining: Option<NodeId>) {
+    let nodes = shard.group.members().into_keys().chain(joining);
+    let locations = nodes.map(|node| Ok((node, location(shard, node)?)));
+    // After a failure, the node stops.
+    if let Ok(locations) = locations.collect::<Result<_, Failure>>() {
+        shard.group.set_locations(locations);
+    }
+}
+
+/// The committed membership that no longer includes a removed node; empty if the node was not
+/// removed.
+///
+/// An id is marked as retired before its removal is proposed. So the mark alone is not enough: a
+/// committed membership must be without the node.
+pub fn removed_by(shard: &Shard, node: NodeId) -> String {
+    let retired = is_retired(shard, node);
+    let status = shard.group.status();
+    let member = status.members.iter().any(|member| member.id == node);
+    if retired && status.membership_committed && !member {
+        status.membership_id
+    } else {
+        String::new()
+    }
+}

@@ -1,0 +1,33 @@
+//! Finishing an upgrade, after which it cannot be undone.
+
+use std::sync::Arc;
+
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_write::feature_level;
+use holdfast_wire::convert::members;
+use holdfast_wire::v1;
+
+use crate::Members;
+
+impl Mutation<Members> for v1::FinalizeUpgradeRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _permit: Option<Arc<Permit>>,
+    ) -> Result<v1::FinalizeUpgradeResponse, Failure> {
+        let actor = members::finalize_upgrade(self)?;
+        let feature_level = feature_level::finalize(&calls.writer, call.deadline).await?;
+        tracing::info!(
+            feature_level,
+            actor = actor.actor,
+            reason = actor.reason,
+            "the upgrade is final"
+        );
+        Ok(v1::FinalizeUpgradeResponse { feature_level })
+    }
+}

@@ -1,0 +1,219 @@
+//! What the leader does about zones: it moves leadership to a preferred one, and warns of voters
+//! that are badly spread.
+//!
+//! Leadership must not move back and forth. So it moves only to a better zone, to a voter with the
+//! same preferences, and not to one that has led lately: that one had a reason to stop.
+
+use std::time::Duration;
+
+use holdfast_consensus::{GroupStatus, MemberRole, MemberStatus};
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_storage::engine::Stall;
+use holdfast_types::NodeId;
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Members, fitness, leadership, spares};
+
+/// How long a node leads before it hands over for its zone. That doubles with each time that it has
+/// done so within [`REMEMBERED`], because the preferred node may fail only while it leads.
+const LEADS_MIN: Duration = Duration::from_secs(10);
+const REMEMBERED: Duration = Duration::from_secs(3_600);
+/// How long a node runs before it gets leadership for its zone. One that keeps crashing never does.
+const UPTIME_MIN: Duration = Duration::from_secs(15);
+/// How long a former leader does not get leadership back for its zone.
+const REST: Duration = Duration::from_secs(300);
+/// How long a transfer may take.
+const TRANSFER: Duration = Duration::from_secs(5);
+/// The pause after a transfer has failed, because each attempt may interrupt writes.
+const FAILED: Duration = Duration::from_secs(60);
+
+/// When this node has led.
+#[derive(Debug, Default)]
+pub(crate) struct Tenure {
+    last: Mutex<Option<Led>>,
+    /// When it has handed over for its zone.
+    handovers: Mutex<Vec<Instant>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Led {
+    term: u64,
+    since: Instant,
+    until: Instant,
+}
+
+impl Tenure {
+    /// Notes that this node leads now. Returns for how long it has.
+    fn leads(&self, term: u64) -> Duration {
+        let (mut last, until) = (self.last.lock(), Instant::now());
+        let since = last.filter(|led| led.term == term).map_or(until, |led| led.since);
+        *last = Some(Led { term, since, until });
+        until - since
+    }
+
+    /// How long this node must lead before it hands over.
+    fn patience(&self) -> Duration {
+        let mut handovers = self.handovers.lock();
+        handovers.retain(|at| at.elapsed() < REMEMBERED);
+        LEADS_MIN * 2_u32.saturating_pow(handovers.len() as u32)
+    }
+}
+
+/// Whether the leader may hand over to this node for its zone.
+pub fn is_fit_to_lead(members: &Members) -> bool {
+    let (node, shard) = (&members.node, &members.shard);
+    let has_rested = members
+        .tenure
+        .last
+        .lock()
+        .is_none_or(|led| led.until.elapsed() >= REST);
+    let is_well = fitness::obstacle(shard).is_none() && shard.engine.stall() == Stall::None;
+    let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
+    has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
+}
+
+/// Hands leadership to a voter in a better zone, if one is fit. A duty of the leader.
+pub async fn prefer(members: &Members) -> Result<(), Failure> {
+    let (shard, preferred) = (&members.shard, &members.node.config.automation.leader_zones);
+    if planted!("preferred-zone-ignored") {
+        return Ok(());
+    }
+    if preferred.is_empty() || members.tenure.leads(shard.leadership().term) < members.tenure.patience() {
+        return Ok(());
+    }
+    let status = shard.group.status();
+    let own_zone = members.node.config.location().zone;
+    for to in better_voters(&status, &own_zone, preferred) {
+        let deadline = Instant::now() + TRANSFER;
+        let report = leadership::report(shard, &status, to, deadline).await;
+        if !report.is_some_and(|report| report.fit_to_lead && report.leader_zones == *preferred) {
+            continue;
+        }
+        match shard.group.transfer_leadership(Some(to), &[], deadline).await {
+            Ok(leader) => {
+                members.tenure.handovers.lock().push(Instant::now());
+                reached!("leadership.moved-to-a-preferred-zone");
+                tracing::info!(leader, "leadership was handed over to a preferred zone");
+            }
+            Err(error) => {
+                tracing::warn!(to, %error, "leadership could not be handed over to a preferred zone");
+                tokio::time::sleep(FAILED).await;
+                return Err(Failure::new(
+                    Reason::NoLeader,
+                    format!("node {to} did not take over: {error}"),
+                ));
+            }
+        }
+        return Ok(());
+    }
+    Ok(())
+}
+
+/// The voters that have caught up and are in a better zone than `own_zone`, best first.
+fn better_voters(status: &GroupStatus, own_zone: &str, preferred: &[String]) -> Vec<NodeId> {
+    let rank = |zone: &str| preferred.iter().position(|one| one == zone).unwrap_or(usize::MAX);
+    let ready = voters(status).filter(|voter| spares::has_caught_up(status, voter));
+    let mut better: Vec<_> = ready
+        .map(|voter| (rank(&voter.location.zone), voter.id))
+        .collect();
+    better.retain(|(theirs, id)| {
+        *theirs < rank(own_zone) && *id != status.node_id && !status.membership_changing()
+    });
+    better.sort_unstable();
+    better.into_iter().map(|(_, id)| id).collect()
+}
+
+pub(super) fn voters(status: &GroupStatus) -> impl Iterator<Item = &MemberStatus> {
+    status
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter)
+}
+
+/// The number of voters in the zone of a member.
+pub(super) fn voters_beside(status: &GroupStatus, member: &MemberStatus) -> usize {
+    voters(status)
+        .filter(|voter| voter.location.shares_zone(&member.location))
+        .count()
+}
+
+/// The leader's alarm about the zones of the voters.
+pub fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition> {
+    if status.leader != Some(status.node_id) || status.membership_changing() {
+        return None;
+    }
+    let (all, mut found) = (voters(status).count(), Vec::new());
+    if let Some(voter) = voters(status).max_by_key(|voter| voters_beside(status, voter))
+        && let (zone, beside) = (&voter.location.zone, voters_beside(status, voter))
+        && all > 1
+        && 2 * beside >= all
+    {
+        found.push(format!(
+            "zone {zone} has {beside} of the {all} voters, so its loss would stop all writes; spread the voters over \
+             three zones"
+        ));
+    }
+    // The zones are recorded a moment after a cluster is created.
+    let may_be_in = |zone: &str| voters(status).any(|voter| ["", zone].contains(&&*voter.location.zone));
+    for zone in preferred.iter().filter(|zone| !may_be_in(zone)) {
+        found.push(format!(
+            "automation.leader_zones names zone {zone}, which has no voter and so never gets the leader"
+        ));
+    }
+    for MemberStatus { id, .. } in voters(status).filter(|voter| voter.location.read_replica) {
+        found.push(format!(
+            "node {id} has a vote although it has node.read_replica; remove the setting or the node"
+        ));
+    }
+    (!found.is_empty()).then(|| Condition {
+        kind: v1::AlarmKind::ZonesAtRisk,
+        member: None,
+        what: found.join("; "),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spares::testing::{in_zone, member, status};
+
+    fn voters_in(zones: &[&str]) -> GroupStatus {
+        let voter = |(zone, id): (&&str, u64)| in_zone(member(id, MemberRole::Voter, Some(0)), zone);
+        status(zones.iter().zip(1..).map(voter).collect())
+    }
+
+    #[test]
+    fn leadership_moves_only_to_a_better_zone_that_has_caught_up() {
+        let (mut status, preferred) = (voters_in(&["c", "b", "a"]), ["a", "b"].map(str::to_owned));
+        assert_eq!(better_voters(&status, "c", &preferred), [3, 2]);
+        assert_eq!(better_voters(&status, "b", &preferred), [3]);
+        assert_eq!(better_voters(&status, "a", &preferred), [0; 0]);
+        status.members[2].matched = Some(10);
+        assert_eq!(better_voters(&status, "c", &preferred), [2]);
+    }
+
+    #[test]
+    fn the_alarm_names_the_zone() {
+        let alarm = |zones: &[&str], preferred: &[String]| {
+            condition(&voters_in(zones), preferred).map_or_else(String::new, |found| found.what)
+        };
+        for fine in [
+            &["a", "b", "c"][..],
+            &["a", "a", "b", "b", "c"],
+            &["", "", ""],
+            &["a"],
+        ] {
+            assert_eq!(alarm(fine, &[]), "");
+        }
+        assert_eq!(alarm(&["a", "", ""], &["b".into()]), "", "not recorded yet");
+        assert!(alarm(&["a", "b", "b"], &[]).starts_with("zone b has 2 of the 3 voters"));
+        assert!(alarm(&["a", "a", "b", "c"], &[]).starts_with("zone a has 2 of the 4 voters"));
+        assert!(alarm(&["a", "b", "c"], &["d".into()]).contains("names zone d, which has no voter"));
+    }
+}

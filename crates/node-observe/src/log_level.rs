@@ -1,0 +1,92 @@
+//! Which lines the process logs. The program that runs the node has installed the log, and gives
+//! the node a function that changes its level.
+
+use holdfast_node_base::failure::Failure;
+use holdfast_types::{FieldViolation, Rejection};
+use holdfast_wire::status::Reason;
+use parking_lot::Mutex;
+
+/// Changes the level of the process, or says why it cannot.
+type Change = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+
+/// The level of the log.
+pub struct LogLevel {
+    /// The setting `log.level`.
+    configured: String,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// As it was given.
+    level: String,
+    change: Option<Change>,
+}
+
+impl LogLevel {
+    pub fn new(configured: &str) -> Self {
+        LogLevel {
+            configured: configured.to_owned(),
+            state: Mutex::new(State {
+                level: configured.to_owned(),
+                change: None,
+            }),
+        }
+    }
+
+    /// From now on, the level can be changed with this function.
+    pub fn changes_with(&self, change: Change) {
+        self.lock().change = Some(change);
+    }
+
+    /// The level now. Empty if the node does not know it, because it cannot change it.
+    pub(crate) fn now(&self) -> String {
+        let state = self.lock();
+        match state.change {
+            Some(_) => state.level.clone(),
+            None => String::new(),
+        }
+    }
+
+    /// Changes the level, and returns it. `None`: to the configured one.
+    pub fn set(&self, level: Option<String>) -> Result<String, Failure> {
+        let mut state = self.lock();
+        let Some(change) = &state.change else {
+            return Err(Failure::new(
+                Reason::NodeNotServing,
+                "this node is still starting, or its program does not let it change the log level",
+            ));
+        };
+        let level = level.unwrap_or_else(|| self.configured.clone());
+        change(&level).map_err(|why| Rejection::Invalid(vec![FieldViolation::new("level", why)]))?;
+        state.level.clone_from(&level);
+        Ok(level)
+    }
+
+    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_configured_level_can_be_restored() {
+        let log_level = LogLevel::new("info");
+        assert_eq!(log_level.now(), "", "not known yet");
+        let refused = log_level.set(Some("debug".into())).unwrap_err();
+        assert_eq!(refused.reason(), Reason::NodeNotServing);
+
+        log_level.changes_with(Box::new(|level| match level {
+            "loud" => Err("is not a level".into()),
+            _ => Ok(()),
+        }));
+        assert_eq!(log_level.set(Some("debug".into())).unwrap(), "debug");
+        let refused = log_level.set(Some("loud".into())).unwrap_err();
+        assert_eq!(refused.reason(), Reason::InvalidField);
+        assert_eq!(log_level.now(), "debug");
+        assert_eq!(log_level.set(None).unwrap(), "info");
+        assert_eq!(log_level.now(), "info");
+    }
+}

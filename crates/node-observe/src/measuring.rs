@@ -1,0 +1,134 @@
+//! Looks at the node once per second: its disk, its alarms and its gauges.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_node_calls::access;
+use holdfast_node_duties::{backups, certificates, fence, log_clock};
+use holdfast_node_members::{founding, rebuilding, replicas, roster, zones};
+use holdfast_storage::engine::Stall;
+use holdfast_wire::v1;
+
+use crate::Observer;
+use crate::events::{self, Events};
+use crate::gauges::{self, Gauges};
+use crate::process::Process;
+use crate::realms::Realms;
+use crate::stragglers::Stragglers;
+
+/// Pause between two measurements of this node.
+const MEASURE: Duration = Duration::from_secs(1);
+
+/// What is measured only for the overview.
+#[derive(Default)]
+pub struct Measured {
+    pub(super) process: Process,
+    pub(super) events: Events,
+    pub(super) realms: Vec<v1::RealmOverview>,
+    pub(super) realm_count: u64,
+}
+
+fn measure_for_overview(observer: &Observer, realms: &Realms) {
+    let now = observer.node.clock.now();
+    observer.calls.writers.next_second(now);
+    // A failure has stopped the node.
+    let Ok(facts) = events::facts(observer) else {
+        return;
+    };
+    let mut measured = observer.measured.lock();
+    measured.events.update(now, facts);
+    measured.process = measured.process.measure();
+    measured.realms.clone_from(&realms.listed);
+    measured.realm_count = realms.count;
+}
+
+/// Measures the disk, and keeps alarms and gauges up to date.
+pub async fn measure(observer: Arc<Observer>) {
+    let mut gauges = Gauges::default();
+    let mut stragglers = Stragglers::default();
+    let mut realms = Realms::default();
+    loop {
+        roster::load_locations(&observer.shard, None);
+        match observer.shard.engine.usage() {
+            Ok(usage) => observer.node.disk.measured(&usage),
+            Err(error) => observer.node.fatal.report(error.to_string()),
+        }
+        let mut found = conditions(&observer, &mut stragglers);
+        found.extend(realms.conditions(&observer.shard));
+        observer.alarms.update(observer.node.clock.now(), found);
+        gauges.record(&observer);
+        observer.calls.load.copy();
+        measure_for_overview(&observer, &realms);
+        let staleness = observer.shard.group.staleness();
+        observer.calls.load.sample(observer.node.clock.now(), staleness);
+        observer.calls.slow_requests.next_second();
+        observer
+            .streams
+            .watchers
+            .record(observer.shard.group.state().stamp.millis());
+        certificates::record(&observer.node);
+        backups::record(&observer.backups);
+        tokio::select! {
+            biased;
+            () = observer.node.lifecycle.reached(Phase::Stopping) => return,
+            () = tokio::time::sleep(MEASURE) => {}
+        }
+    }
+}
+
+/// The conditions that an operator should look at now.
+fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition> {
+    let mut found = Vec::new();
+    let mut raise = |kind, member, what| found.push(Condition { kind, member, what });
+    let status = observer.shard.group.status();
+    if let Some(message) = observer.node.disk.alarm() {
+        raise(v1::AlarmKind::DiskFull, None, message);
+    }
+    let is_new = observer.node.started.elapsed() < Duration::from_millis(gauges::patience_ms(&observer.node));
+    let slow_sync_ms = status
+        .sync_age_ms
+        .filter(|age_ms| *age_ms > observer.node.config.raft.election_timeout_ms_max);
+    if observer.shard.group.confirmed_leader().is_none() && !status.members.is_empty() && !is_new {
+        let what = match slow_sync_ms {
+            Some(_) => "this node cannot follow a leader, because its own disk does not respond".to_owned(),
+            None => observer.members.contacts.why_no_leader(&status),
+        };
+        raise(v1::AlarmKind::NoLeader, None, what);
+    }
+    let guard = &observer.node.clock_guard;
+    let is_judged = guard.confirmed() || !guard.trusted() || observer.shard.leadership().is_me && !is_new;
+    if let Some(fault) = observer.shard.clock_fault().filter(|_| is_judged) {
+        let what = format!("this node does not lead, because {fault}; check time synchronisation");
+        raise(v1::AlarmKind::ClockSkew, None, what);
+    }
+    if let Some(age_ms) = slow_sync_ms {
+        let what = format!("a disk sync has been running for {age_ms} ms");
+        raise(v1::AlarmKind::DiskSlow, None, what);
+    }
+    if observer.shard.engine.stall() != Stall::None {
+        let what = "the storage engine is delaying writes";
+        raise(v1::AlarmKind::WriteStall, None, what.to_owned());
+    }
+    found.extend(replicas::conditions(&observer.members));
+    let lagging = stragglers.conditions(&observer.node, &status);
+    // A leader that has missed the end of its term would blame the healthy members.
+    if !observer.members.contacts.has_ended(status.term) {
+        found.extend(lagging);
+    }
+    found.extend(log_clock::condition(&observer.shard));
+    found.extend(fence::condition(&observer.shard));
+    found.extend(certificates::conditions(&observer.node));
+    found.extend(backups::condition(&observer.backups));
+    found.extend(observer.privacy.conditions());
+    found.extend(observer.duties.condition());
+    found.extend(access::conditions(&observer.shard));
+    found.extend(founding::conditions(&observer.members, &status));
+    found.extend(rebuilding::condition(&observer.members));
+    found.extend(zones::condition(
+        &status,
+        &observer.node.config.automation.leader_zones,
+    ));
+    found
+}

@@ -1,0 +1,120 @@
+//! What operators see of the cluster at one moment: every member's status, load and slow requests.
+//! The console and `holdfast top` show it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_duties::backups::backup_message;
+use holdfast_node_members::overviews::{self, PATIENCE};
+use holdfast_node_transport as transport;
+use holdfast_storage::schema::backup;
+use holdfast_wire::convert::time;
+use holdfast_wire::{json, v1};
+use prost::Message;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::status::{node_status, shard_status};
+use crate::{Observer, gauges};
+
+/// For this long, the console gets the same overview, however many browsers show it.
+const KEPT: Duration = Duration::from_secs(1);
+
+/// What operators see of this node.
+pub fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview {
+    let (window, methods) = observer.calls.load.recent();
+    let process = observer.measured.lock().process;
+    let events = observer.measured.lock().events.latest.clone().into();
+    v1::NodeOverview {
+        node_id: observer.node.id(),
+        error: String::new(),
+        status: Some(node_status(observer)),
+        shards: vec![shard_status(&observer.writer)],
+        load: Some(v1::NodeLoad {
+            window: Some(time::duration(window)),
+            methods,
+            queues: gauges::queues(&observer.writer),
+            callers: observer.calls.writers.recent(window),
+            memory_bytes: process.memory_bytes,
+            cpu_cores: process.cpu_cores,
+        }),
+        events,
+        slow_requests: observer.calls.slow_requests.latest(),
+        history: if with_history {
+            observer.calls.load.history()
+        } else {
+            Vec::new()
+        },
+    }
+}
+
+/// Asks all members, and describes the cluster.
+pub async fn of_cluster(
+    observer: &Observer,
+    deadline: Deadline,
+    with_history: bool,
+) -> Result<v1::GetOverviewResponse, Failure> {
+    let mut nodes = overviews::of_others(&observer.shard, deadline, with_history).await;
+    nodes.push(of_this_node(observer, with_history));
+    nodes.sort_by_key(|node| node.node_id);
+    let last_backup = backup::read(&*observer.shard.group.view())
+        .map_err(|error| observer.shard.stop_on_unreadable_row(&error))?;
+    let rules = observer.shard.access.read(&observer.shard.group.view());
+    let rules = rules.map_err(|error| observer.shard.stop_on_unreadable_row(&error))?;
+    let measured = observer.measured.lock();
+    Ok(v1::GetOverviewResponse {
+        cluster_id: observer.node.cluster_id().to_string(),
+        node_id: observer.node.id(),
+        create_time: Some(time::timestamp(observer.node.clock.now())),
+        nodes,
+        last_backup: last_backup.map(|found| backup_message(found.value)),
+        realms: measured.realms.clone(),
+        realm_count: measured.realm_count,
+        stopped_callers: rules
+            .iter()
+            .flat_map(|rules| rules.value.stopped.keys().cloned())
+            .collect(),
+        callers_hidden: false,
+        stop_times: rules
+            .iter()
+            .flat_map(|rules| &rules.value.stopped)
+            .map(|(caller, at)| (caller.clone(), time::timestamp(*at)))
+            .collect(),
+    })
+}
+
+/// The newest overview as JSON, without and with the history.
+#[derive(Debug, Default)]
+pub(crate) struct Newest([Mutex<Option<(Instant, Bytes)>>; 2]);
+
+impl Newest {
+    /// The overview, as GetOverview returns it with JSON. Callers at the same time share one.
+    pub(crate) async fn json(&self, observer: &Observer, with_history: bool) -> Result<Bytes, String> {
+        let mut newest = self.0[usize::from(with_history)].lock().await;
+        if let Some((made, json)) = &*newest
+            && made.elapsed() < KEPT
+        {
+            return Ok(json.clone());
+        }
+        let overview = of_cluster(observer, Deadline::after(2 * PATIENCE), with_history).await;
+        let mut overview = overview.map_err(|failure| failure.for_node().message().to_owned())?;
+        // The name in a certificate may be a person's, and this port may be open to anyone.
+        let is_guarded = observer.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
+        if transport::knows_callers(observer.node.tls.as_ref()) && !is_guarded {
+            overview.callers_hidden = true;
+            overview.stopped_callers.clear();
+            overview.stop_times.clear();
+            for load in overview.nodes.iter_mut().filter_map(|node| node.load.as_mut()) {
+                load.callers.clear();
+            }
+        }
+        let method = json::Method::at("/holdfast.v1.ClusterService/GetOverview")
+            .ok_or("this program lacks the method GetOverview")?;
+        let written = method.response_to_json(&overview.encode_to_vec());
+        let json = Bytes::from(written.map_err(|problem| problem.message)?);
+        *newest = Some((Instant::now(), json.clone()));
+        Ok(json)
+    }
+}

@@ -1,0 +1,43 @@
+//! The memory and the CPU time of this process, as Linux reports them. See proc(5).
+
+use holdfast_node_base::host;
+use tokio::time::Instant;
+
+/// `/proc` counts CPU time in these parts of a second, whatever the kernel's own tick is.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// What the process used at the last measurement. `None`: the system does not tell.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Process {
+    pub(super) memory_bytes: Option<u64>,
+    /// CPU time per second, since the measurement before.
+    pub(super) cpu_cores: Option<f64>,
+    ticks: Option<(u64, Instant)>,
+}
+
+impl Process {
+    /// The next measurement.
+    pub(super) fn measure(self) -> Self {
+        let ticks = cpu_ticks();
+        Process {
+            memory_bytes: resident_bytes(),
+            cpu_cores: ticks.zip(self.ticks).map(|(now, (before, at))| {
+                now.saturating_sub(before) as f64 / TICKS_PER_SECOND / at.elapsed().as_secs_f64()
+            }),
+            ticks: ticks.map(|ticks| (ticks, Instant::now())),
+        }
+    }
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = host::process_file("status")?;
+    let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? << 10)
+}
+
+fn cpu_ticks() -> Option<u64> {
+    let stat = host::process_file("stat")?;
+    // The fields `utime` and `stime`. The program's name before them may contain spaces.
+    let times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+    times.map(|ticks| ticks.parse::<u64>().ok()).sum()
+}

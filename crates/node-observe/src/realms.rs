@@ -1,0 +1,151 @@
+//! Gauges and alarms about realms: their shares of storage, and the backlog of their retention.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use holdfast_node_base::alarms::Condition;
+use holdfast_node_base::metric_definitions::{REALM_SHARE_BYTES, REALM_STORED_BYTES};
+use holdfast_node_shard::{Shard, realms};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::{self, retaining, usage};
+use holdfast_types::{Realm, RealmId};
+use holdfast_wire::convert::realm_life::usage_to_message;
+use holdfast_wire::v1::{AlarmKind, RealmOverview};
+
+/// The alarm begins when this part of a share is used.
+const NEARLY_PERCENT: i128 = 80;
+/// A gauge stays until the process ends. So small realms without a share get none: test suites
+/// create many.
+const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
+/// After reading the realms, one measurement is skipped for each this many of them.
+const REALMS_PER_SKIP: usize = 50;
+/// The most findings that an alarm names.
+const NAMED_MAX: usize = 5;
+/// The most realms in the overview.
+const LISTED_MAX: usize = 50;
+
+/// What the last look at the realms has found.
+#[derive(Default)]
+pub(super) struct Realms {
+    measured: BTreeSet<RealmId>,
+    nearly_full: Vec<String>,
+    behind: Vec<String>,
+    skips_left: usize,
+    /// The realms for the overview, and the number of all.
+    pub(super) listed: Vec<RealmOverview>,
+    pub(super) count: u64,
+}
+
+impl Realms {
+    /// Sets the gauges, and returns what an operator should look at.
+    pub(super) fn conditions(&mut self, shard: &Shard) -> impl Iterator<Item = Condition> {
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
+        } else if let Ok(found) = shard.look(Realms::read) {
+            for gone in self.measured.difference(&found.measured) {
+                set_gauges(gone, f64::NAN, f64::NAN);
+            }
+            *self = found;
+        }
+        let raise_share = "a full share refuses new data, so raise it with `holdfast realm share`";
+        let raise_limit =
+            "see what is due with `holdfast retention check`, then correct the rule or raise the limit";
+        [
+            condition(AlarmKind::ShareNearlyUsed, &self.nearly_full, raise_share),
+            condition(AlarmKind::RetentionBehind, &self.behind, raise_limit),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    fn read(view: &dyn View) -> Result<Self, EngineError> {
+        let all: Vec<_> = schema::realm::all(view).collect::<Result<_, _>>()?;
+        let mut found = Realms {
+            skips_left: all.len() / REALMS_PER_SKIP,
+            ..Realms::default()
+        };
+        for realm in all.iter().filter(|realm| realm.value.deletion.is_none()) {
+            found.add(view, &realm.value)?;
+        }
+        found.count = found.listed.len() as u64;
+        found.listed.sort_by_key(|realm| {
+            let percent = realm
+                .stored_bytes
+                .saturating_mul(100)
+                .checked_div(realm.stored_bytes_max);
+            Reverse((percent.unwrap_or(0), realm.stored_bytes))
+        });
+        found.listed.truncate(LISTED_MAX);
+        Ok(found)
+    }
+
+    fn add(&mut self, view: &dyn View, realm: &Realm) -> Result<(), EngineError> {
+        let Realm {
+            id, number, config, ..
+        } = realm;
+        let usage = usage::of_realm(view, *number)?;
+        let size = usage_to_message(usage.unwrap_or_default(), Default::default());
+        self.listed.push(RealmOverview {
+            realm_id: id.to_string(),
+            counted: usage.is_some(),
+            accounts: size.accounts,
+            items: size.items,
+            stored_bytes: size.stored_bytes,
+            stored_bytes_max: config.share.stored_bytes_max,
+            requests_per_second_max: config.share.requests_per_second_max,
+        });
+        if let Some(usage) = usage {
+            let (bytes, limit) = (usage.bytes(), config.share.stored_bytes_max);
+            if limit > 0 || bytes >= MEASURED_BYTES_MIN || *number == realms::DEFAULT {
+                set_gauges(
+                    id,
+                    bytes as f64,
+                    if limit > 0 { limit as f64 } else { f64::INFINITY },
+                );
+                self.measured.insert(id.clone());
+            }
+            self.check_share(format_args!("the realm {id}"), bytes, limit);
+        }
+        if !config.caller_shares.is_empty() {
+            for (caller, usage) in usage::of_callers(view, *number)? {
+                let limit = config.share_of(&caller).stored_bytes_max;
+                self.check_share(format_args!("{caller:?} in the realm {id}"), usage.bytes(), limit);
+            }
+        }
+        if config.retention.has_rules() && retaining::read(view, *number)?.value.is_behind {
+            self.behind.push(format!(
+                "the realm {id} has more expired data than its daily limit lets it delete"
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_share(&mut self, who: std::fmt::Arguments<'_>, bytes: i64, limit: u64) {
+        if limit > 0 && i128::from(bytes) * 100 >= i128::from(limit) * NEARLY_PERCENT {
+            self.nearly_full
+                .push(format!("{who} stores {bytes} of {limit} bytes"));
+        }
+    }
+}
+
+fn set_gauges(realm: &RealmId, stored: f64, share: f64) {
+    metrics::gauge!(REALM_STORED_BYTES, "realm" => realm.to_string()).set(stored);
+    metrics::gauge!(REALM_SHARE_BYTES, "realm" => realm.to_string()).set(share);
+}
+
+fn condition(kind: AlarmKind, findings: &[String], advice: &str) -> Option<Condition> {
+    let named = match findings.len() {
+        0 => return None,
+        1..=NAMED_MAX => findings.join("; "),
+        count => format!(
+            "{}; and {} more",
+            findings[..NAMED_MAX].join("; "),
+            count - NAMED_MAX
+        ),
+    };
+    Some(Condition {
+        kind,
+        member: None,
+        what: format!("{named}; {advice}"),
+    })
+}

@@ -1,0 +1,138 @@
+//! AccountService.
+
+use holdfast_accounts::{self as accounts, LookedUp};
+use holdfast_api::encoded::account_service_server::AccountService;
+use holdfast_api::encoded::{Encoded, Served};
+use holdfast_markers::planted;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_node_streams::{export, import};
+use holdfast_types::{FieldViolation, Rejection};
+use holdfast_wire::convert::reads::{Freshness, LOOKUP_VALUE_FIELD};
+use holdfast_wire::convert::search::search_accounts;
+use holdfast_wire::convert::{accounts as messages, batch as batches, mutations, reads};
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::handlers::handlers;
+use super::{Service, batch, list, search};
+use crate::leader_reads::Read;
+
+/// Maximum size of an answer, so that clients with gRPC's default limit of 4 MiB can receive it.
+pub(super) const ANSWER_BYTES: usize = 3 * 1024 * 1024;
+
+#[tonic::async_trait]
+impl AccountService for Service {
+    handlers! {
+        mutate create_account(CreateAccountRequest), mutations::create_account;
+        mutate update_account(UpdateAccountRequest), mutations::update_account;
+        mutate change_identifiers(ChangeIdentifiersRequest), mutations::change_identifiers;
+        mutate delete_account(DeleteAccountRequest), mutations::delete_account;
+        mutate undelete_account(UndeleteAccountRequest), mutations::undelete_account;
+        mutate batch_change_accounts(BatchChangeAccountsRequest), batches::changes;
+        read lookup_account(LookupAccountRequest);
+        read batch_lookup_accounts(BatchLookupAccountsRequest);
+        read list_accounts(ListAccountsRequest);
+        read search_accounts(SearchAccountsRequest);
+    }
+
+    async fn get_account(
+        &self,
+        request: Request<v1::GetAccountRequest>,
+    ) -> Result<Response<Served<v1::GetAccountResponse>>, Status> {
+        self.read_as(request, Encoded::served).await
+    }
+
+    async fn batch_get_accounts(
+        &self,
+        request: Request<v1::BatchGetAccountsRequest>,
+    ) -> Result<Response<Served<v1::BatchGetAccountsResponse>>, Status> {
+        self.read_as(request, Encoded::served).await
+    }
+
+    type ImportAccountsStream = import::Answers;
+
+    async fn import_accounts(
+        &self,
+        request: Request<Streaming<v1::ImportAccountsRequest>>,
+    ) -> Result<Response<import::Answers>, Status> {
+        import::start(&self.calls, request).await
+    }
+
+    type ExportAccountsStream = export::Answers;
+
+    async fn export_accounts(
+        &self,
+        request: Request<v1::ExportAccountsRequest>,
+    ) -> Result<Response<export::Answers>, Status> {
+        self.call(request, async |message, call, permit| {
+            export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
+        })
+        .await
+    }
+}
+
+impl Read for v1::LookupAccountRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::LookupAccountResponse, Failure> {
+        let mut read = reads::lookup_account(self)?;
+        let mut again = true;
+        loop {
+            let early = planted!("lookup-without-recheck").then(|| calls.shard.group.view());
+            let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
+                .await?
+                .for_mask(Some(&read.mask));
+            let (realm, typed) = (fresh.realm(), &read.identifier);
+            let named = accounts::normalize::recognize(typed, &realm.config)
+                .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
+            let early = early.map(|view| fresh.rows_in(view));
+            let looked_up = fresh.read(|rows| {
+                let claims = early.as_ref().unwrap_or(rows);
+                accounts::look_up(claims, rows, typed, &named, read.login_only, realm)
+            });
+            match looked_up.await? {
+                LookedUp::Found(account, matched) => {
+                    let account = messages::to_message(&realm.id, *account);
+                    return Ok(v1::LookupAccountResponse {
+                        account: Some(read.mask.apply(account)),
+                        consistency_token: fresh.token(),
+                        matched_identifier: Some(messages::identifier_to_message(matched)),
+                    });
+                }
+                // A claim names an account that does not have the identifier. That cannot happen
+                // while both are read from one view, but it can once they are in different shards.
+                // Then a second, linearizable look decides.
+                LookedUp::Disagreement if again => {
+                    again = false;
+                    read.freshness = Freshness::default();
+                }
+                LookedUp::Nothing | LookedUp::Disagreement => {
+                    return Err(Failure::new(
+                        Reason::IdentifierNotFound,
+                        "no account matches this identifier",
+                    ));
+                }
+            }
+        }
+    }
+}
+
+impl Read for v1::BatchLookupAccountsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BatchLookupAccountsResponse, Failure> {
+        batch::look_up(&calls.shard, batches::look_up_accounts(self)?, call.deadline).await
+    }
+}
+
+impl Read for v1::SearchAccountsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::SearchAccountsResponse, Failure> {
+        search::page(&calls.shard, search_accounts(self)?, call.deadline).await
+    }
+}
+
+impl Read for v1::ListAccountsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAccountsResponse, Failure> {
+        list::page(&calls.shard, reads::list_accounts(self)?, call.deadline).await
+    }
+}

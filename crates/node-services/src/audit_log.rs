@@ -1,0 +1,238 @@
+//! ListAuditRecords: the audit log, newest first.
+//!
+//! Each kind of record has rows of its own, which a page merges by time. A page may end within a
+//! row. The next one then skips the records of this row that the caller has.
+
+use std::cmp::Reverse;
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use holdfast_accounts::find_account;
+use holdfast_api::methods;
+use holdfast_node_base::admission::Draft;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::audit::is_stored;
+use holdfast_node_shard::reads::fresh_view;
+use holdfast_node_shard::{Shard, realms};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{AccountState, AuditEntry, AuditGroup, AuditPlace, AuditedCall, Millis, NodeId};
+use holdfast_wire::convert::audit::{Filter, ListAuditRecords, Start, to_message};
+use holdfast_wire::convert::check::Check;
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use prost::Message;
+
+use super::account::ANSWER_BYTES;
+
+/// A row has the time at which a node made a step of its records. The records are older, usually by
+/// less than a second, and never by more than this.
+const ROW_MS_MAX: u64 = 600_000;
+
+/// One page.
+pub(super) async fn page(
+    shard: &Shard,
+    list: ListAuditRecords,
+    deadline: Deadline,
+) -> Result<v1::ListAuditRecordsResponse, Failure> {
+    let fresh = fresh_view(shard, &list.freshness, deadline).await?;
+    let filter = &list.filter;
+    let mut answer = v1::ListAuditRecordsResponse {
+        consistency_token: shard.token(realms::DEFAULT, fresh.index),
+        stores_records: is_stored(shard),
+        ..v1::ListAuditRecordsResponse::default()
+    };
+    let (mut read, mut bytes, mut draft) = (0, 0, Draft::default());
+    for row in Rows::new(&*fresh.view, filter, list.start) {
+        let (place, groups) = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+        if place.time < filter.since {
+            break;
+        }
+        let continued = list.start.filter(|start| start.place == place);
+        let skipped = continued.map_or(0, |start| start.skipped as usize);
+        for (at, (call, entry)) in newest_first(&groups).into_iter().enumerate().skip(skipped) {
+            let full = answer.records.len() >= list.page_size || bytes >= ANSWER_BYTES;
+            // Each page reads at least one record, so that the caller makes progress.
+            let long = read > 0 && (read >= shard.node.config.limits.scan_budget_rows || deadline.passed());
+            if full || long {
+                let skipped = u32::try_from(at).unwrap_or(u32::MAX);
+                answer.next_page_token = Start { place, skipped }.encode(filter);
+                return Ok(answer);
+            }
+            read += 1;
+            if filter.has(call, entry) {
+                let mut record = to_message(place, call, entry.clone());
+                if !may_have_reason(shard, &fresh.view, call, entry)? {
+                    record
+                        .context
+                        .iter_mut()
+                        .for_each(|context| context.reason.clear());
+                }
+                bytes += record.encoded_len();
+                answer.records.push(record);
+            }
+        }
+        shard.node.admission.grow(&mut draft, bytes)?;
+        tokio::task::yield_now().await;
+    }
+    Ok(answer)
+}
+
+/// Whether callers may still read the reason in a record. It is free text, which may name the
+/// person although it should not. So it is left out once the account is purged or merged, as in the
+/// account's history. The purge itself keeps its reason.
+fn may_have_reason(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    call: &AuditedCall,
+    entry: &AuditEntry,
+) -> Result<bool, Failure> {
+    let is_purge = call.method == methods::PURGE_ACCOUNT.name;
+    if call.reason.is_empty() || is_purge {
+        return Ok(true);
+    }
+    let Some((realm, id)) = Check::new().account_name("account", &entry.account) else {
+        return Ok(true);
+    };
+    let realm = match realms::even_if_deleted(shard, view, &realm) {
+        Err(failure) if failure.reason() == Reason::RealmNotFound => return Ok(false),
+        found => found?,
+    };
+    let found = find_account(&RowView::new(view.clone(), realm), &id);
+    let found = found.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    // If the call succeeded, an absent account was purged with an earlier realm of this name.
+    let has_failed = !call.error.is_empty();
+    Ok(found.map_or(has_failed, |account| {
+        !matches!(
+            account.value.state(),
+            AccountState::Deleted | AccountState::Merged
+        )
+    }))
+}
+
+/// The records of a row, newest first.
+fn newest_first(groups: &[AuditGroup]) -> Vec<(&AuditedCall, &AuditEntry)> {
+    let mut records: Vec<_> = groups
+        .iter()
+        .flat_map(|group| group.entries.iter().map(move |entry| (&group.call, entry)))
+        .collect();
+    records.sort_by_key(|(_, entry)| Reverse(entry.time));
+    records
+}
+
+type Row = Result<(AuditPlace, Vec<AuditGroup>), EngineError>;
+type RowsOfKind<'v> = Peekable<Box<dyn Iterator<Item = Row> + Send + 'v>>;
+
+/// The rows of several kinds, newest first.
+struct Rows<'v>(Vec<RowsOfKind<'v>>);
+
+impl<'v> Rows<'v> {
+    fn new(view: &'v dyn View, filter: &Filter, start: Option<Start>) -> Self {
+        let of_kind = |kind| {
+            let place = match start.map(|start| start.place) {
+                None => AuditPlace {
+                    time: Millis(filter.until.0.saturating_add(ROW_MS_MAX)),
+                    node: NodeId::MAX,
+                    kind,
+                },
+                Some(start) if kind <= start.kind => AuditPlace { kind, ..start },
+                // Rows of the same time and node are sorted by kind, the highest first. So an
+                // earlier page had the row of this kind, and the next one has a lower node id or
+                // an earlier time.
+                Some(start) => AuditPlace {
+                    node: start.node.saturating_sub(1),
+                    kind,
+                    ..start
+                },
+            };
+            let rows: Box<dyn Iterator<Item = Row> + Send + 'v> =
+                Box::new(schema::audit::newest_first(view, place));
+            rows.peekable()
+        };
+        Rows(filter.kinds.iter().copied().map(of_kind).collect())
+    }
+}
+
+impl Iterator for Rows<'_> {
+    type Item = Row;
+
+    fn next(&mut self) -> Option<Row> {
+        let mut newest: Option<(usize, AuditPlace)> = None;
+        for (at, rows) in self.0.iter_mut().enumerate() {
+            match rows.peek() {
+                Some(Err(_)) => return rows.next(),
+                Some(Ok((place, _))) if newest.is_none_or(|(_, newest)| *place > newest) => {
+                    newest = Some((at, *place));
+                }
+                _ => {}
+            }
+        }
+        let (at, _) = newest?;
+        self.0[at].next()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use holdfast_machine::{Write, envelope};
+    use holdfast_storage::engine::{Batch, Engine};
+    use holdfast_storage::faulty::FaultyDisk;
+    use holdfast_types::{AuditKind, Stamp};
+
+    use super::*;
+
+    #[test]
+    fn rows_of_all_kinds_are_merged_and_continued() {
+        let engine = FaultyDisk::new(0).open().unwrap();
+        let places: Vec<AuditPlace> = [
+            (5, 1, AuditKind::Act),
+            (7, 2, AuditKind::Act),
+            (7, 2, AuditKind::Refusal),
+            (7, 1, AuditKind::Export),
+            (9, 1, AuditKind::CredentialRead),
+        ]
+        .map(|(time, node, kind)| AuditPlace {
+            time: Millis(time),
+            node,
+            kind,
+        })
+        .into();
+        for place in &places {
+            let records = schema::audit::encode(place.time, place.kind, &[]);
+            let Write::Put {
+                family, key, body, ..
+            } = schema::audit::append(&*engine.view(), *place, &records).unwrap()
+            else {
+                panic!("records are stored")
+            };
+            let mut batch = Batch::default();
+            batch.put(family, key, envelope::encode(0, Stamp(1), &body));
+            engine.write(batch).unwrap();
+        }
+        let filter = Filter {
+            kinds: AuditKind::ALL.into_iter().collect::<BTreeSet<_>>(),
+            caller: String::new(),
+            account: String::new(),
+            since: Millis(0),
+            until: Millis(u64::MAX),
+        };
+        let view = engine.view();
+        let from = |start| -> Vec<AuditPlace> {
+            let rows = Rows::new(&*view, &filter, start);
+            rows.map(|row| row.unwrap().0).collect()
+        };
+        let mut expected = places.clone();
+        expected.sort_unstable_by_key(|place| Reverse(*place));
+        assert_eq!(from(None), expected);
+        for (at, place) in expected.iter().enumerate() {
+            let start = Start {
+                place: *place,
+                skipped: 0,
+            };
+            assert_eq!(from(Some(start)), expected[at..]);
+        }
+    }
+}

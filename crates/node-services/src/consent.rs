@@ -1,0 +1,132 @@
+//! RecordConsent, ListConsents and BatchGetPurposeKeys.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::{View as _, find_account, find_person, kind};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::random::random;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_node_shard::{Shard, rules};
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::schema::RowView;
+use holdfast_types::{AccountId, AccountState, Consents, FieldViolation, Realm, Rejection};
+use holdfast_wire::convert::privacy as messages;
+use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+
+use super::Service;
+use crate::leader_reads::Read;
+
+impl Mutation<Service> for v1::RecordConsentRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        let (id, key) = (random()?, random()?);
+        let (_, done) = carry_out(calls, messages::record_consent(self, (id, key))?, call, permit).await?;
+        Ok(v1::RecordConsentResponse {
+            revision: done.revision,
+            consistency_token: calls.shard.token(done.realm, done.index),
+        })
+    }
+}
+
+/// The consents of the person who has this account. Only an account without its own is looked at,
+/// so the usual read takes one row.
+fn of_person(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
+    let mut found = rows.get::<kind::Consents>(id)?;
+    if found.is_none()
+        && let Some(person) = find_person(rows, id)?.filter(|person| person.id != *id)
+    {
+        found = rows.get::<kind::Consents>(&person.id)?;
+    }
+    Ok(found.map(|row| row.value).unwrap_or_default())
+}
+
+impl Read for v1::ListConsentsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let read = messages::about_account(&self.name, self.consistency, None)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let found = fresh.read(|rows| {
+            Ok((
+                find_account(rows, &read.account)?,
+                of_person(rows, &read.account)?,
+            ))
+        });
+        let (account, consents) = found.await?;
+        if let state @ (None | Some(AccountState::Deleted)) = account.map(|row| row.value.state()) {
+            return Err(Problem::not_readable(state).into());
+        }
+        let purposes: BTreeSet<&String> = consents.decisions.iter().map(|one| &one.purpose).collect();
+        let granted = purposes
+            .into_iter()
+            .filter(|purpose| consents.is_granted(purpose));
+        Ok(v1::ListConsentsResponse {
+            granted_purposes: granted.cloned().collect(),
+            records: consents
+                .decisions
+                .into_iter()
+                .map(|one| messages::decision_to_message(&read.realm, one))
+                .collect(),
+            consistency_token: fresh.token(),
+        })
+    }
+}
+
+/// Refuses a purpose that is not declared, and a caller that it does not name.
+fn require(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
+    let Some(purpose) = realm.config.purposes.get(name) else {
+        let violation = FieldViolation::new("purpose", "is not a purpose that the realm has declared");
+        return Err(Rejection::Invalid(vec![violation]).into());
+    };
+    let caller = call.caller.as_str();
+    match rules::enforced(shard)? {
+        Some(rules)
+            if !purpose.callers.contains(caller) && !rules.value.allow(caller, Some(&realm.id), &[]) =>
+        {
+            let mut refusal = rules::refusal(&rules.value, caller, Some(&realm.id), &[]);
+            refusal.message = format!(
+                "the keys of the purpose {name:?} are only for the callers that it names, and {caller:?} is none of them"
+            );
+            Err(refusal.fact("purpose", name).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Read for v1::BatchGetPurposeKeysRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let (realm, accounts) = messages::batch_get_purpose_keys(&self)?;
+        let fresh = fresh_rows(&calls.shard, &realm, &Freshness::default(), call.deadline).await?;
+        require(&calls.shard, call, fresh.realm(), &self.purpose)?;
+        let mut answer = v1::BatchGetPurposeKeysResponse {
+            consistency_token: fresh.token(),
+            ..Default::default()
+        };
+        let mut names = self.names.into_iter();
+        for ids in accounts.chunks(TOGETHER) {
+            for (consents, name) in fresh.read_each(ids, of_person).await?.into_iter().zip(&mut names) {
+                let keys = consents.keys_for(&self.purpose);
+                answer.keys.extend(keys.iter().map(|key| v1::PurposeKey {
+                    name: name.clone(),
+                    id: Bytes::copy_from_slice(&key.id),
+                    key: Bytes::copy_from_slice(&key.key.0),
+                    decrypt_only: !key.origin.is_empty(),
+                }));
+                answer.not_found_names.extend(keys.is_empty().then_some(name));
+            }
+        }
+        Ok(answer)
+    }
+}

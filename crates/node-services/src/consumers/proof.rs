@@ -1,0 +1,104 @@
+//! What a cursor proves about a consumer.
+//!
+//! A cursor says after which stamp its stream has delivered every purge. If that is later than the
+//! consumer's position, the ledger shows whether the realm had a purge in between. A merge and its
+//! undoing count as purges, because they take a person's data out of an account.
+
+use holdfast_markers::planted;
+use holdfast_node_shard::SHARD;
+use holdfast_node_shard::purged::Known;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::consumer::Consumer;
+use holdfast_storage::schema::ledger;
+use holdfast_storage::schema::{change::ChangeLog, clock};
+use holdfast_types::{Delivered, Erasure, Millis, Stamp, StreamPosition};
+use holdfast_wire::convert::cursor::Cursor;
+
+/// The most entries of the ledger that one acknowledgement reads. The next one goes on from there.
+const ENTRIES_MAX: usize = 10_000;
+
+/// How far a consumer has come.
+pub(super) struct Proven {
+    /// It was sent every purge from its registration up to this stamp.
+    pub(super) through: Stamp,
+    /// What keeps it from coming further.
+    pub(super) missed: Option<Missed>,
+}
+
+/// What a consumer was not sent.
+pub(super) enum Missed {
+    /// The purge with this stamp.
+    Purge(Stamp),
+    /// The purges of accounts that a restore has lost, if its realm had any.
+    LostAccounts,
+}
+
+pub(super) fn of(
+    view: &dyn View,
+    realm: &Known,
+    consumer: &Consumer,
+    cursor: &Cursor,
+) -> Result<Proven, EngineError> {
+    let through = match realm {
+        Known::Present(_) => reached(view, &cursor.position)?,
+        Known::Purged(purged) if cursor.position.is_ending() && cursor.position.accounts.is_complete() => {
+            let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
+            if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {
+                return Ok(Proven {
+                    through: before(purged.stamp),
+                    missed: Some(Missed::LostAccounts),
+                });
+            }
+            purged.stamp
+        }
+        // The change log has no event for the purge of a realm.
+        Known::Purged(purged) => reached(view, &cursor.position)?.min(before(purged.stamp)),
+    };
+    // Receipts never say that a consumer has acknowledged a purge from before its registration.
+    let registered = before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));
+    let known = registered.max(Stamp(consumer.acknowledged_stamp));
+    let doubtful = cursor.purges_after.min(through);
+    if doubtful > known && !planted!("any-cursor-acknowledges") {
+        for (count, entry) in (1..).zip(ledger::later_than(view, known)?) {
+            let entry = entry?;
+            if entry.stamp > doubtful {
+                break;
+            }
+            let empties = matches!(
+                entry.erasure,
+                Erasure::Purged { .. } | Erasure::Merged { .. } | Erasure::MergeUndone(_)
+            );
+            let is_missed = entry.realm == cursor.realm && empties;
+            if is_missed || count > ENTRIES_MAX {
+                return Ok(Proven {
+                    through: before(entry.stamp),
+                    missed: is_missed.then_some(Missed::Purge(entry.stamp)),
+                });
+            }
+        }
+    }
+    Ok(Proven {
+        through,
+        missed: None,
+    })
+}
+
+fn before(stamp: Stamp) -> Stamp {
+    Stamp(stamp.0 - 1)
+}
+
+/// The stamp up to which a stream at this position has read the log. 0: that is not known.
+fn reached(view: &dyn View, position: &StreamPosition) -> Result<Stamp, EngineError> {
+    let log = ChangeLog::open(view, SHARD, position.index)?;
+    let has_begun = match position.accounts {
+        Delivered::Since(time) => time <= log.state.stamp.millis(),
+        ref delivered => *delivered == Delivered::All,
+    };
+    if !has_begun || position.index < log.state.change_floor {
+        return Ok(Stamp(0));
+    }
+    if planted!("sent-counts-as-acknowledged") {
+        return Ok(log.state.stamp);
+    }
+    log.stamp_before(position.index, position.sequence)
+}

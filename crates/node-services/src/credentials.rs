@@ -1,0 +1,224 @@
+//! CredentialService: the passwords and other credentials that a login service checks.
+//!
+//! Only [`login_rows::login_record`] returns secrets.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{self as accounts, ItemsDone, View as _, kind};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::{Calls, audit};
+use holdfast_node_shard::{Shard, realms};
+use holdfast_node_write::Done;
+use holdfast_storage::schema::RowView;
+use holdfast_types::{AccountId, CredentialId, Feature};
+use holdfast_wire::convert::credentials as messages;
+use holdfast_wire::convert::mutations;
+use holdfast_wire::v1::credential_service_server::CredentialService;
+use holdfast_wire::{convert, v1};
+use tonic::{Request, Response, Status};
+
+use super::handlers::handlers;
+use super::{Service, login_rows};
+use crate::leader_reads::{self, Read};
+
+#[tonic::async_trait]
+impl CredentialService for Service {
+    handlers! {
+        mutate add_credential(AddCredentialRequest), messages::add_credential;
+        mutate replace_credential(ReplaceCredentialRequest), messages::replace_credential;
+        mutate revoke_credential(RevokeCredentialRequest), messages::revoke_credential;
+        read list_credentials(ListCredentialsRequest);
+        mutate record_login(RecordLoginRequest), messages::record_login;
+        mutate complete_login(CompleteLoginRequest), messages::complete_login;
+    }
+
+    async fn get_login_record(
+        &self,
+        request: Request<v1::GetLoginRecordRequest>,
+    ) -> Result<Response<v1::GetLoginRecordResponse>, Status> {
+        self.call(
+            request,
+            async |message: v1::GetLoginRecordRequest, call: Call, _permit| {
+                let has_secrets = !message.credential_kinds.is_empty();
+                let context = message.context.clone().unwrap_or_default();
+                let mut record = leader_reads::answer(&self.calls, message, &call).await?.decoded();
+                self.sight(&call).limit(&mut record.account);
+                // The audit log has it from this node, also if the leader has answered.
+                if has_secrets {
+                    audit::credentials_read(&self.calls, &call, context, &record.name);
+                }
+                Ok(record)
+            },
+        )
+        .await
+    }
+}
+
+impl Read for v1::ListCredentialsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
+        login_rows::list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
+    }
+}
+
+impl Read for v1::GetLoginRecordRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetLoginRecordResponse, Failure> {
+        login_rows::login_record(&calls.shard, messages::get_login_record(self)?, call.deadline).await
+    }
+}
+
+/// Carries out a mutation, and returns its outcome with the rows as they are afterwards and their
+/// log index.
+async fn changed(
+    calls: &Calls,
+    mutation: mutations::Mutation,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<(Done, RowView, u64), Failure> {
+    let (_, done) = carry_out(calls, mutation, call, permit).await?;
+    let view = calls.shard.group.view_at();
+    let (view, index) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+    let realm = realms::by_number(&calls.shard, &view, done.realm)?;
+    Ok((done, calls.shard.rows(view, realm), index))
+}
+
+/// A credential as it is now, without its secrets. `None`: it was revoked.
+fn credential(
+    shard: &Shard,
+    rows: &RowView,
+    account: &AccountId,
+    id: CredentialId,
+) -> Result<Option<v1::Credential>, Failure> {
+    let (credentials, _) =
+        accounts::read_credentials(rows, account).map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    let found = credentials.into_iter().find(|credential| credential.id == id);
+    Ok(found.map(|credential| messages::to_message(credential, false)))
+}
+
+/// The id of the credential that a mutation adds or replaces.
+fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
+    match operation {
+        accounts::Operation::AddCredential { id, .. } => Some(*id),
+        accounts::Operation::ReplaceCredential(replacement) => Some(replacement.id),
+        _ => None,
+    }
+}
+
+/// The mutations that return the credential.
+macro_rules! credential_mutations {
+    ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
+        $(
+            impl Mutation<Service> for v1::$request {
+                $(fn feature(&self) -> Option<Feature> {
+                    (!self.$etag.is_empty()).then_some(Feature::Undo)
+                })?
+
+                async fn run(
+                    self,
+                    calls: &Calls,
+                    call: &Call,
+                    permit: Option<Arc<Permit>>,
+                ) -> Result<Self::Response, Failure> {
+                    let mutation = $convert(self)?;
+                    let id = credential_of(&mutation.operation);
+                    let (done, rows, index) = changed(calls, mutation, call, permit).await?;
+                    let credential = match id {
+                        Some(id) => credential(&calls.shard, &rows, &done.account.id, id)?,
+                        None => None,
+                    };
+                    Ok(Self::Response {
+                        credential,
+                        revision: done.revision,
+                        consistency_token: calls.shard.token(done.realm, index),
+                    })
+                }
+            }
+        )*
+    };
+}
+
+credential_mutations! {
+    AddCredentialRequest => messages::add_credential, if account_etag;
+    ReplaceCredentialRequest => messages::replace_credential;
+}
+
+impl Mutation<Service> for v1::RevokeCredentialRequest {
+    fn feature(&self) -> Option<Feature> {
+        (!self.account_etag.is_empty()).then_some(Feature::Undo)
+    }
+
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::RevokeCredentialResponse, Failure> {
+        let (_, done) = carry_out(calls, messages::revoke_credential(self)?, call, permit).await?;
+        Ok(v1::RevokeCredentialResponse {
+            revision: done.revision,
+            consistency_token: calls.shard.token(done.realm, done.index),
+        })
+    }
+}
+
+impl Mutation<Service> for v1::RecordLoginRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::RecordLoginResponse, Failure> {
+        Ok(logged_in(calls, messages::record_login(self)?, call, permit)
+            .await?
+            .0)
+    }
+}
+
+impl Mutation<Service> for v1::CompleteLoginRequest {
+    fn feature(&self) -> Option<Feature> {
+        Some(Feature::WholeLogins)
+    }
+
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::CompleteLoginResponse, Failure> {
+        let has_session = self.result() == v1::LoginResult::Success;
+        let (recorded, session) = logged_in(calls, messages::complete_login(self)?, call, permit).await?;
+        Ok(v1::CompleteLoginResponse {
+            activity: recorded.activity,
+            state: recorded.state,
+            consistency_token: recorded.consistency_token,
+            session_etag: match has_session {
+                true => session.revision.to_string(),
+                false => String::new(),
+            },
+            session_expire_time: session.expire_time.map(convert::time::timestamp),
+        })
+    }
+}
+
+/// Records a login, and returns what became of its session, too.
+async fn logged_in(
+    calls: &Calls,
+    login: mutations::Mutation,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<(v1::RecordLoginResponse, ItemsDone), Failure> {
+    let (done, rows, index) = changed(calls, login, call, permit).await?;
+    let row = rows
+        .get::<kind::Activity>(&done.account.id)
+        .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+    let activity = row.map(|row| row.value).unwrap_or_default();
+    let response = v1::RecordLoginResponse {
+        activity: Some(messages::activity_to_message(activity)),
+        state: convert::accounts::state(done.account.state()).into(),
+        consistency_token: calls.shard.token(done.realm, index),
+    };
+    Ok((response, done.items))
+}

@@ -1,0 +1,164 @@
+//! ForwardService, on the peer port: carries out requests that other nodes forward, if this node
+//! leads. They forward all mutations, and reads while they lag.
+//!
+//! The sending node has authenticated the caller, and this node trusts it, because only nodes of
+//! this cluster can call here. A request is forwarded only once: a node that does not lead refuses
+//! it and names the leader.
+
+use std::sync::Arc;
+
+use holdfast_machine::FEATURE_LEVEL;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_node_base::trace::TraceContext;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::telemetry::{Running, Way};
+use holdfast_node_members::{
+    applying, fitness, joining, messages, numbering, rebuilding, removal, replicas, roster, zones,
+};
+use holdfast_node_observe::{Observer, overview};
+use holdfast_node_transport::Presented;
+use holdfast_types::{Caller, NodeId, Stamp};
+use holdfast_wire::internal::forward_service_server::ForwardService;
+use holdfast_wire::internal::{
+    CheckIdReply, CheckIdRequest, ForwardReply, ForwardRequest, JoinReply, JoinRequest, ObserveReply,
+    ObserveRequest, ReportReply, ReportRequest,
+};
+use tonic::{Code, Request, Response, Status};
+use tracing::Instrument;
+
+use super::{Service, forwarded};
+
+#[tonic::async_trait]
+impl ForwardService for Service {
+    async fn forward(&self, request: Request<ForwardRequest>) -> Result<Response<ForwardReply>, Status> {
+        let message = request.into_inner();
+        self.shard
+            .check_sender(message.header.as_ref())
+            .map_err(Failure::for_node)?;
+        let trace = TraceContext::of_forwarded(&message.trace_parent, self.calls.exporter.is_some());
+        let span = tracing::info_span!("forwarded", method = message.method, trace_id = %trace.trace_id);
+        let call = Call {
+            caller: Caller::new(message.caller),
+            realm: None,
+            certificate: Presented::to_another_node(&message.caller_certificate).map(Arc::new),
+            token: None,
+            address: None,
+            trace,
+            deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
+        };
+        let mut running = Running::begin(&self.calls, &message.method, &call.trace, Way::Forwarded);
+        let work = Box::pin(forwarded::carry_out(
+            &self.calls,
+            &message.method,
+            message.request,
+            &call,
+        ));
+        let work = running.timeline.clone().follow(work);
+        let ended = holdfast_consensus::traced(call.trace.to_header(), work)
+            .instrument(span)
+            .await;
+        let ended = self.node.unless_failed(ended).map_err(Failure::for_node);
+        running.code = ended.as_ref().map_or_else(Status::code, |_| Code::Ok);
+        Ok(Response::new(ForwardReply { response: ended? }))
+    }
+
+    async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportReply>, Status> {
+        let request = request.into_inner();
+        let sender = self
+            .shard
+            .check_sender(request.header.as_ref())
+            .map_err(|refusal| {
+                let refusal = joining::to_stranger(&self.shard, refusal);
+                let refusal = removal::tell(&self.shard, request.header.clone(), refusal);
+                rebuilding::with_former_ids(&self.members, refusal).for_node()
+            })?;
+        Ok(Response::new(report(&self.observer, sender, &request)))
+    }
+
+    async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
+        let ObserveRequest { header, with_history } = request.into_inner();
+        self.shard
+            .check_sender(header.as_ref())
+            .map_err(Failure::for_node)?;
+        let overview = Some(overview::of_this_node(&self.observer, with_history));
+        Ok(Response::new(ObserveReply { overview }))
+    }
+
+    async fn check_id(&self, request: Request<CheckIdRequest>) -> Result<Response<CheckIdReply>, Status> {
+        let CheckIdRequest { header, directory } = request.into_inner();
+        let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
+        let reply = Ok(numbering::check(&self.shard, sender, &directory).await);
+        let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
+        Ok(Response::new(reply))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
+        let JoinRequest { header, addresses } = request.into_inner();
+        let sender = self.node.peers.check_cluster(header).map_err(Failure::for_node)?;
+        let reply = applying::admit(&self.calls, sender, addresses).await;
+        let reply = self.node.unless_failed(reply).map_err(Failure::for_node)?;
+        Ok(Response::new(reply))
+    }
+}
+
+/// The state of this node, reported to `sender`.
+fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> ReportReply {
+    let status = observer.shard.group.status();
+    let applied_index = observer.shard.group.applied_index();
+    let reported = request.digest.as_ref().and_then(replicas::from_message);
+    if reported.is_some_and(|reported| replicas::is_news(&observer.members, sender, reported)) {
+        // This node may be the one that is wrong, and must find out.
+        observer.shard.group.doubt();
+    }
+    let digests = observer.shard.group.digests().into_iter();
+    let usage = observer.shard.engine.usage().unwrap_or_default();
+    let leader_zones = observer.node.config.automation.leader_zones.clone();
+    let log = observer.shard.group.state().stamp;
+    let steady = observer.shard.time_after(log);
+    ReportReply {
+        node_id: observer.node.id(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        wall_ms: observer.node.clock.now().0,
+        uptime_ms: observer.node.started.elapsed().as_millis() as u64,
+        term: status.term.max(observer.shard.group.voted_term()),
+        last_log_index: status.last_log.map_or(0, |position| position.index),
+        applied_index,
+        feature_level_max: FEATURE_LEVEL,
+        disk_used_bytes: usage.disk_bytes,
+        disk_free_bytes: usage.disk_free_bytes.unwrap_or(0),
+        disk_total_bytes: usage.disk_total_bytes.unwrap_or(0),
+        memory_bytes: usage.memory_bytes,
+        alarms: observer
+            .alarms
+            .standing()
+            .into_iter()
+            .map(|alarm| alarm.message)
+            .collect(),
+        disk_nearly_full: observer.node.disk.nearly_full(),
+        draining: observer.node.lifecycle.phase() >= Phase::Draining,
+        sender_id_used: roster::used(&observer.shard, sender),
+        joined: joining::joined(&observer.shard),
+        directory: observer.shard.group.directory().to_vec().into(),
+        sender_removed_by: roster::removed_by(&observer.shard, sender),
+        peer_port: observer.node.config.listen_peer().port().into(),
+        client_port: observer.node.config.listen_client().port().into(),
+        admin_port: observer.node.config.listen_admin().port().into(),
+        digests: digests.map(replicas::to_message).collect(),
+        location: messages::location(&observer.node.config.location()),
+        silent_members: observer.members.contacts.silent(),
+        lacks_leader: observer.shard.group.confirmed_leader().is_none(),
+        voters_wanted: observer.node.config.automation.voters,
+        fit_to_lead: !leader_zones.is_empty() && zones::is_fit_to_lead(&observer.members),
+        leader_zones,
+        unfit: fitness::obstacle(&observer.shard)
+            .map(|one| one.to_string())
+            .unwrap_or_default(),
+        steady_stamp: if steady.is_witnessed {
+            Stamp::in_era(log.era(), steady.time).0
+        } else {
+            0
+        },
+    }
+}

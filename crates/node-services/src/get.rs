@@ -1,0 +1,159 @@
+//! GetAccount and BatchGetAccounts.
+//!
+//! Decoding, converting and encoding an account costs several times as much as finding it. So the
+//! encoded account stays with its row in the cache, and the next get without a mask copies it.
+
+use bytes::Bytes;
+use holdfast_accounts as accounts;
+use holdfast_api::encoded::Encoded;
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::rows::{FreshRows, fresh_rows};
+use holdfast_storage::reading::TOGETHER;
+use holdfast_storage::schema;
+use holdfast_types::{Account, AccountId, AccountState, Family};
+use holdfast_wire::convert::read_mask::ReadMask;
+use holdfast_wire::convert::{accounts as messages, reads};
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+use prost::Message;
+
+use super::account::ANSWER_BYTES;
+use crate::leader_reads::Read;
+
+impl Read for v1::GetAccountRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        self.answer_encoded(calls, call).await.map(Encoded::decoded)
+    }
+
+    async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
+        let read = reads::get_account(self)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
+            .await?
+            .for_mask(Some(&read.mask));
+        let account = match copied(&fresh, &read.account, &read.mask) {
+            Some(account) => account,
+            None => {
+                let found = fresh.read(|rows| accounts::read_account(rows, &read.account));
+                let account = readable(found.await?).map_err(Problem::not_readable)?;
+                let id = account.id.clone();
+                let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
+                encoded(&fresh, account, &id, &read.mask, sight)
+            }
+        };
+        let rest = v1::GetAccountResponse {
+            account: None,
+            consistency_token: fresh.token(),
+        };
+        let accounts = vec![account];
+        Ok(Encoded { accounts, rest })
+    }
+}
+
+impl Read for v1::BatchGetAccountsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        self.answer_encoded(calls, call).await.map(Encoded::decoded)
+    }
+
+    async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
+        let read = reads::batch_get_accounts(self)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
+            .await?
+            .for_mask(Some(&read.mask));
+        let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
+        let name = |id| messages::account_name(&fresh.realm().id, id);
+        let mut answer = Encoded::from(v1::BatchGetAccountsResponse {
+            consistency_token: fresh.token(),
+            ..v1::BatchGetAccountsResponse::default()
+        });
+        let mut bytes = 0;
+        for ids in read.accounts.chunks(TOGETHER) {
+            if bytes >= ANSWER_BYTES {
+                answer.rest.unread_names.extend(ids.iter().map(name));
+                continue;
+            }
+            for (id, account) in ids.iter().zip(each(&fresh, ids, &read.mask, sight).await?) {
+                let is_full = bytes >= ANSWER_BYTES;
+                bytes += account.as_ref().map_or(0, Bytes::len);
+                match account {
+                    Some(account) if !is_full && (bytes <= ANSWER_BYTES || answer.accounts.is_empty()) => {
+                        answer.accounts.push(account);
+                    }
+                    None if !is_full => answer.rest.not_found_names.push(name(id)),
+                    _ => answer.rest.unread_names.push(name(id)),
+                }
+            }
+        }
+        Ok(answer)
+    }
+}
+
+/// The encoded accounts with these ids, if they can be read.
+async fn each(
+    fresh: &FreshRows<'_>,
+    ids: &[AccountId],
+    mask: &ReadMask,
+    sight: Sight<'_>,
+) -> Result<Vec<Option<Bytes>>, Failure> {
+    let mut all: Vec<_> = ids.iter().map(|id| copied(fresh, id, mask)).collect();
+    let others: Vec<usize> = (0..ids.len()).filter(|at| all[*at].is_none()).collect();
+    let found = fresh.read_each(&others, |rows, at| accounts::read_account(rows, &ids[*at]));
+    for (found, at) in found.await?.into_iter().zip(others) {
+        // Callers match the accounts by the names that they asked for. A UUID may be stored in a
+        // different case.
+        all[at] = readable(found)
+            .ok()
+            .map(|account| encoded(fresh, account, &ids[at], mask, sight));
+    }
+    Ok(all)
+}
+
+/// The account that is stored under exactly this id, if the cache has it encoded.
+fn copied(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Bytes> {
+    let key = mask
+        .selects_all()
+        .then(|| schema::account::key(fresh.realm(), id))?;
+    let account = fresh.view.attached(Family::Account, &key)?;
+    reached!("get.account-copied");
+    Some(account)
+}
+
+/// Encodes an account under the name of `id`, and offers it to the cache.
+fn encoded(
+    fresh: &FreshRows<'_>,
+    account: Account,
+    id: &AccountId,
+    mask: &ReadMask,
+    sight: Sight<'_>,
+) -> Bytes {
+    let realm = fresh.realm();
+    let is_as_stored = account.id == *id;
+    // What a merged account shows depends on the row of its survivor, too. What a held one shows
+    // depends on the caller.
+    let is_reusable =
+        is_as_stored && mask.selects_all() && account.merge.is_none() && account.legal_holds.is_empty();
+    let mut message = mask.apply(messages::to_message(&realm.id, account));
+    sight.limit([&mut message]);
+    if !is_as_stored {
+        message.name = messages::account_name(&realm.id, id);
+    }
+    let encoded = Bytes::from(message.encode_to_vec());
+    if is_reusable {
+        let key = schema::account::key(realm, id);
+        fresh.view.attach(Family::Account, &key, encoded.clone());
+    }
+    encoded
+}
+
+/// The account, unless it does not exist or is a tombstone. Then the error has its state, if any.
+fn readable(found: Option<Account>) -> Result<Account, Option<AccountState>> {
+    let account = found.ok_or(None)?;
+    if account.state() == AccountState::Deleted {
+        reached!("account.tombstone-not-readable");
+        return Err(Some(AccountState::Deleted));
+    }
+    Ok(account)
+}

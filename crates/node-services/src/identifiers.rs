@@ -1,0 +1,123 @@
+//! IdentifierService: whether an identifier is free, its quarantine, and its verification.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, View as _, kind};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_shard::realms;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{FieldViolation, Rejection, RequestId, Secret};
+use holdfast_wire::convert::reads::LOOKUP_VALUE_FIELD;
+use holdfast_wire::convert::{accounts as account_messages, identifiers as messages, time};
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use holdfast_wire::v1::identifier_service_server::IdentifierService;
+
+use super::Service;
+use super::handlers::handlers;
+use crate::leader_reads::Read;
+
+impl IdentifierService for Service {
+    handlers! {
+        read check_identifier(CheckIdentifierRequest);
+        mutate release_identifier(ReleaseIdentifierRequest), messages::release_identifier;
+        mutate create_verification_code(CreateVerificationCodeRequest), messages::create_verification_code;
+        mutate redeem_verification_code(RedeemVerificationCodeRequest), messages::redeem_verification_code;
+    }
+}
+
+impl Read for v1::CheckIdentifierRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::CheckIdentifierResponse, Failure> {
+        let read = messages::check_identifier(self)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let (realm, typed) = (fresh.realm(), &read.identifier);
+        let named = accounts::normalize::recognize(typed, &realm.config)
+            .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;
+        let sure_time = calls.shard.sure_time(&*fresh.view)?;
+        let found = fresh.read(|rows| accounts::availability(rows, typed, &named, realm, sure_time));
+        Ok(v1::CheckIdentifierResponse {
+            consistency_token: fresh.token(),
+            ..messages::checked(&realm.id, found.await?)
+        })
+    }
+}
+
+impl Mutation<Service> for v1::ReleaseIdentifierRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::ReleaseIdentifierResponse, Failure> {
+        let (_, done) = carry_out(calls, messages::release_identifier(self)?, call, permit).await?;
+        Ok(v1::ReleaseIdentifierResponse {
+            revision: done.revision,
+            consistency_token: calls.shard.token(done.realm, done.index),
+        })
+    }
+}
+
+impl Mutation<Service> for v1::RedeemVerificationCodeRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::RedeemVerificationCodeResponse, Failure> {
+        let mutation = messages::redeem_verification_code(self)?;
+        let mask = mutation.mask.clone();
+        let (realm, done) = carry_out(calls, mutation, call, permit).await?;
+        Ok(v1::RedeemVerificationCodeResponse {
+            account: Some(mask.apply(account_messages::to_message(&realm, done.account))),
+            revision: done.revision,
+            consistency_token: calls.shard.token(done.realm, done.index),
+        })
+    }
+}
+
+/// The seed of the verification code that this operation creates.
+fn seed_of(operation: &Operation) -> Option<Secret<RequestId>> {
+    match operation {
+        Operation::Identifier(IdentifierOperation::CreateCode(new)) => Some(new.seed.clone()),
+        _ => None,
+    }
+}
+
+impl Mutation<Service> for v1::CreateVerificationCodeRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::CreateVerificationCodeResponse, Failure> {
+        let mutation = messages::create_verification_code(self)?;
+        let Some(seed) = seed_of(&mutation.operation) else {
+            return Err(Failure::new(
+                Reason::Internal,
+                "the request does not create a code",
+            ));
+        };
+        let (_, done) = carry_out(calls, mutation, call, permit).await?;
+        let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
+        let (view, index) = calls.shard.group.view_at().map_err(unreadable)?;
+        let realm = realms::by_number(&calls.shard, &view, done.realm)?;
+        let account = &done.account.id;
+        let code = accounts::verification_code(&realm.value, &call.caller, account, &seed);
+        let rows = calls.shard.rows(view, realm.clone());
+        let codes = rows.get::<kind::VerificationCodes>(account).map_err(unreadable)?;
+        let codes = codes.map(|row| row.value).unwrap_or_default();
+        let stored = codes.iter().find(|stored| accounts::is_code(stored, &code));
+        Ok(v1::CreateVerificationCodeResponse {
+            expire_time: stored.map(|stored| time::timestamp(stored.expire_time)),
+            code: code.0,
+            revision: done.revision,
+            consistency_token: calls.shard.token(done.realm, index),
+        })
+    }
+}

@@ -1,0 +1,396 @@
+//! GetItem, LookupItem, BatchGetItems and ListItems.
+//!
+//! A get reads two neighbouring rows, the item and its account's inventory, however many items the
+//! account has. A page of a list is a range of keys in one view. It ends after a limited number of
+//! rows, even if all of them have expired.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use holdfast_accounts::{self as accounts, Found, ItemKey, Keyed, View as _, kind};
+use holdfast_api::methods;
+use holdfast_markers::planted;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::{Calls, audit};
+use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::reads::ROWS_PER_TURN;
+use holdfast_node_shard::rows::{FreshRows, fresh_rows};
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::reading::{Likely, TOGETHER};
+use holdfast_storage::schema::RowView;
+use holdfast_storage::schema::item::{self, KeyRange, Scanned, Scope};
+use holdfast_types::{
+    AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, Millis,
+    RealmId, Rejection,
+};
+use holdfast_wire::convert::accounts::{account_name, state};
+use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+use prost::Message;
+
+use super::account::ANSWER_BYTES;
+use crate::leader_reads::Read;
+
+/// A page ends when this much of its call's time is left, so that a slow scan still makes progress.
+const LEFT_MIN: Duration = Duration::from_millis(100);
+
+/// The rows of a get's realm, if the caller may read all its collections. `field` names the key at
+/// a position.
+async fn rows_for<'c>(
+    calls: &'c Calls,
+    call: &Call,
+    get: &GetItems,
+    field: fn(usize) -> String,
+) -> Result<FreshRows<'c>, Failure> {
+    let realm = if planted!("read-across-realms") {
+        &RealmId::default_realm()
+    } else {
+        &get.realm
+    };
+    let fresh = fresh_rows(&calls.shard, realm, &get.freshness, call.deadline).await?;
+    let mut checked = None;
+    for (at, key) in get.keys.iter().enumerate() {
+        let collection = &key.place.collection;
+        let is_dash = key.account.is_realm();
+        if checked.replace((collection, is_dash)) != Some((collection, is_dash)) {
+            let rules = declared(&fresh, collection, !is_dash, || field(at))?;
+            collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+            if is_dash && !rules.unique_keys && rules.of_realm.is_none() {
+                let why = format!(
+                    "the collection \"{collection}\" has no unique keys, so the request must name the account"
+                );
+                return Err(invalid(field(at), why).into());
+            }
+        }
+    }
+    Ok(fresh)
+}
+
+fn invalid(field: impl Into<String>, why: impl Into<String>) -> Rejection {
+    Rejection::Invalid(vec![FieldViolation::new(field.into(), why.into())])
+}
+
+/// The rules of the collection that a request names. `in_account`: it also names an account.
+fn declared<'f>(
+    fresh: &'f FreshRows<'_>,
+    collection: &str,
+    in_account: bool,
+    field: impl FnOnce() -> String,
+) -> Result<&'f Collection, Rejection> {
+    let why = match fresh.realm().config.collections.get(collection) {
+        None => format!("the realm has not declared the collection \"{collection}\""),
+        Some(rules) if in_account && rules.of_realm.is_some() => {
+            format!("the collection \"{collection}\" belongs to the realm, so the account must be `-`")
+        }
+        Some(rules) => return Ok(rules),
+    };
+    Err(invalid(field(), why))
+}
+
+/// Reads an item. In a collection with unique keys, `-` stands for the account that has the key.
+fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
+    let rules = || rows.realm().config.collections.get(&key.place.collection);
+    if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
+        return accounts::find_item(rows, key, clock);
+    }
+    Ok(match accounts::look_up_item(rows, &key.place, clock)? {
+        Keyed::Item(account, _, item) => Found::In(account, Some(item)),
+        Keyed::Nothing => Found::In(key.account.clone(), None),
+        Keyed::Moving => Found::Moving,
+    })
+}
+
+/// What an account has, or why its items cannot be read.
+fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
+    match found {
+        Found::In(account, value) => Ok((account, value)),
+        Found::Refused(refusal) => Err(Problem::without_items(&refusal)),
+        Found::Moving => Err(Rejection::ItemsMoving.into()),
+    }
+}
+
+impl Read for v1::GetItemRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let get = messages::get_item(self)?;
+        let key = &get.keys[0];
+        let (fresh, account, item) = loop {
+            let fresh = rows_for(calls, call, &get, |_| "name".to_owned()).await?;
+            let clock = fresh.expiry_clock()?;
+            let (account, item) = readable(fresh.read(|rows| find(rows, key, clock)).await?)?;
+            if fresh
+                .may_serve(item.as_ref().and_then(|item| item.expire_time))
+                .await?
+            {
+                break (fresh, account, item);
+            }
+        };
+        let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
+        Ok(v1::GetItemResponse {
+            item: Some(messages::to_message(
+                messages::item_name(&get.realm, &account, &key.place),
+                item,
+            )),
+            consistency_token: fresh.token(),
+        })
+    }
+}
+
+impl Read for v1::LookupItemRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let lookup = messages::lookup_item(self)?;
+        let (place, name) = (&lookup.place, &lookup.place.collection);
+        loop {
+            let fresh = fresh_rows(&calls.shard, &lookup.realm, &lookup.freshness, call.deadline).await?;
+            let rules = declared(&fresh, name, false, || "collection".to_owned())?;
+            collections::require(&calls.shard, &call.caller, fresh.realm(), name, Use::Read)?;
+            if rules.of_realm.is_some() {
+                let why =
+                    format!("\"{name}\" belongs to the realm, so get its items with `-` as the account");
+                return Err(invalid("collection", why).into());
+            }
+            if !rules.unique_keys {
+                let why = format!("\"{name}\" has no unique keys, so only their accounts lead to its items");
+                return Err(invalid("collection", why).into());
+            }
+            let clock = fresh.expiry_clock()?;
+            let found =
+                fresh.read_expecting(Likely::Absent, |rows| accounts::look_up_item(rows, place, clock));
+            let (account, account_state, item) = match found.await? {
+                Keyed::Item(account, account_state, item) => (account, account_state, item),
+                Keyed::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
+                Keyed::Moving => return Err(Rejection::ItemsMoving.into()),
+            };
+            if fresh.may_serve(item.expire_time).await? {
+                let name = messages::item_name(&lookup.realm, &account, place);
+                return Ok(v1::LookupItemResponse {
+                    item: Some(messages::to_message(name, item)),
+                    account_id: account.to_string(),
+                    account_state: state(account_state).into(),
+                    consistency_token: fresh.token(),
+                });
+            }
+        }
+    }
+}
+
+impl Read for v1::BatchGetItemsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let get = messages::batch_get_items(&self)?;
+        loop {
+            let fresh = rows_for(calls, call, &get, |at| format!("names[{at}]")).await?;
+            let (answer, end) = batch(&fresh, &get, &self.names).await?;
+            if fresh.may_serve(end).await? {
+                return Ok(answer);
+            }
+        }
+    }
+}
+
+/// The answer to a batch, and when the first of its items expires.
+async fn batch(
+    fresh: &FreshRows<'_>,
+    get: &GetItems,
+    names: &[String],
+) -> Result<(v1::BatchGetItemsResponse, Option<Millis>), Failure> {
+    let (clock, mut end) = (fresh.expiry_clock()?, None);
+    let mut answer = v1::BatchGetItemsResponse {
+        consistency_token: fresh.token(),
+        ..Default::default()
+    };
+    let (mut names, mut bytes) = (names.iter().cloned(), 0);
+    for keys in get.keys.chunks(TOGETHER) {
+        if bytes > ANSWER_BYTES {
+            break;
+        }
+        let found = fresh.read_each(keys, |rows, key| find(rows, key, clock));
+        for ((found, key), name) in found.await?.into_iter().zip(keys).zip(&mut names) {
+            match found {
+                Found::In(owner, Some(item)) => {
+                    end = first_end(end, &item);
+                    let shown = if key.account.is_realm() {
+                        messages::item_name(&get.realm, &owner, &key.place)
+                    } else {
+                        name.clone()
+                    };
+                    let item = messages::to_message(shown, item);
+                    bytes += item.encoded_len();
+                    match bytes <= ANSWER_BYTES {
+                        true => answer.items.push(item),
+                        false => answer.unread_names.push(name),
+                    }
+                }
+                Found::In(_, None) | Found::Refused(_) => answer.not_found_names.push(name),
+                Found::Moving => return Err(Rejection::ItemsMoving.into()),
+            }
+        }
+    }
+    answer.unread_names.extend(names);
+    Ok((answer, end))
+}
+
+fn first_end(so_far: Option<Millis>, item: &Item) -> Option<Millis> {
+    so_far.into_iter().chain(item.expire_time).min()
+}
+
+impl Read for v1::ListItemsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let list = messages::list_items(self)?;
+        loop {
+            let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
+            let mut owner = list.account.clone();
+            if let Some(collection) = &list.collection {
+                if collection != HELD_ITEMS {
+                    let rules = declared(&fresh, collection, owner.is_some(), || "parent".to_owned())?;
+                    owner = owner.or(rules.of_realm.map(|_| AccountId::realm()));
+                }
+                collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+            }
+            if list.descending && (owner.is_none() || list.collection.is_none()) {
+                let why = "needs a `parent` that names one collection of one account, or of the realm";
+                return Err(invalid("descending", why).into());
+            }
+            let owner = match &owner {
+                Some(id) => Some(readable(
+                    fresh.read(|rows| accounts::find_inventory(rows, id)).await?,
+                )?),
+                None => None,
+            };
+            let page = Page {
+                clock: fresh.expiry_clock()?,
+                calls,
+                call,
+                fresh: &fresh,
+                list: &list,
+                owner,
+            };
+            let (answer, end) = page.read().await?;
+            if fresh.may_serve(end).await? {
+                if list.collection.as_deref() == Some(HELD_ITEMS) {
+                    Box::pin(record_held(calls, call, &list, &answer.items)).await;
+                }
+                return Ok(answer);
+            }
+        }
+    }
+}
+
+/// Records for each account that what its legal holds keep was read, as GetHeldAccount does.
+async fn record_held(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
+    let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
+    let owners = items.iter().map(|item| messages::account_of(&item.name));
+    for account in owners.chain(named.as_deref()).collect::<BTreeSet<_>>() {
+        audit::effect(calls, AuditKind::Act, call, methods::LIST_ITEMS.name, account);
+    }
+    audit::flush_before_answer(calls, call.deadline).await;
+}
+
+fn range_of(list: &ListItems) -> KeyRange<'_> {
+    KeyRange {
+        prefix: &list.prefix,
+        start: &list.start_key,
+        end: &list.end_key,
+        descending: list.descending,
+    }
+}
+
+/// One page of a list.
+struct Page<'a> {
+    /// The time that decides what has expired.
+    clock: Millis,
+    calls: &'a Calls,
+    call: &'a Call,
+    fresh: &'a FreshRows<'a>,
+    list: &'a ListItems,
+    /// The account that the scan has reached, and its inventory.
+    owner: Option<(AccountId, Inventory)>,
+}
+
+impl Page<'_> {
+    /// The page, and when the first of its items expires.
+    async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
+        let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
+        let account = self.owner.as_ref().map(|(id, _)| id.clone());
+        let scope = match (&account, &list.collection) {
+            (Some(id), Some(collection)) => Scope::Keys(id, collection, range_of(list)),
+            (Some(id), None) => Scope::Account(id),
+            (None, None) if list.include_realm_items => Scope::Realm,
+            (None, _) => Scope::Accounts,
+        };
+        let rows = item::scan(
+            &*fresh.view,
+            &shard.keys.ring,
+            fresh.realm(),
+            scope,
+            list.after(fresh.realm())?,
+        );
+        let mut rows = rows.peekable();
+        let mut answer = v1::ListItemsResponse {
+            consistency_token: fresh.token(),
+            ..Default::default()
+        };
+        let (mut bytes, mut scanned, mut end) = (0, 0_usize, None);
+        while let Some(row) = rows.next() {
+            let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+            scanned += 1;
+            if let Some((key, item)) = item
+                && self.has(&key, &item).await?
+            {
+                end = first_end(end, &item);
+                let item =
+                    messages::to_message(messages::item_name(&list.realm, &key.account, &key.place), item);
+                bytes += item.encoded_len();
+                answer.items.push(item);
+            }
+            let is_full = answer.items.len() >= list.page_size || bytes >= ANSWER_BYTES;
+            let is_spent =
+                scanned >= shard.node.config.limits.scan_budget_rows || self.call.deadline.left() < LEFT_MIN;
+            if (is_full || is_spent) && rows.peek().is_some() {
+                answer.next_page_token = list.token_after(fresh.realm(), &position);
+                break;
+            }
+            if scanned.is_multiple_of(ROWS_PER_TURN) {
+                fresh.pause(bytes).await?;
+            }
+        }
+        Ok((answer, end))
+    }
+
+    /// Whether a stored item belongs to the list.
+    async fn has(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
+        let ItemKey { account, place } = key;
+        let is_wanted = self
+            .list
+            .collection
+            .as_ref()
+            .map_or(!place.is_internal(), |name| *name == place.collection);
+        if !is_wanted || !range_of(self.list).has(&place.key) {
+            return Ok(false);
+        }
+        if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
+            let inventory = self
+                .fresh
+                .read(|rows| rows.get::<kind::Inventory>(account))
+                .await?;
+            self.owner = inventory.map(|row| (account.clone(), row.value));
+        }
+        let Some((_, inventory)) = &self.owner else {
+            return Ok(false);
+        };
+        if inventory.moving.is_some() {
+            return Err(Rejection::ItemsMoving.into());
+        }
+        let is_listed = accounts::is_listed(inventory, place, item, self.clock);
+        if is_listed && self.list.collection.is_none() {
+            collections::require(
+                &self.calls.shard,
+                &self.call.caller,
+                self.fresh.realm(),
+                &place.collection,
+                Use::Read,
+            )?;
+        }
+        Ok(is_listed)
+    }
+}

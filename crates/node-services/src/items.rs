@@ -1,0 +1,204 @@
+//! ItemService, and its changes. Each is a transaction. `item_reads` has the reads.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_accounts::ItemKey;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::mutations::{carry_out, carry_out_all, requests_of};
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_write::Done;
+use holdfast_types::{Item, RealmId};
+use holdfast_wire::convert::read_mask::ReadMask;
+use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
+use holdfast_wire::v1;
+use holdfast_wire::v1::item_service_server::ItemService;
+use prost::Message;
+
+use super::Service;
+use super::account::ANSWER_BYTES;
+use super::batch::all_results;
+use super::handlers::handlers;
+
+impl ItemService for Service {
+    handlers! {
+        read get_item(GetItemRequest);
+        read lookup_item(LookupItemRequest);
+        read batch_get_items(BatchGetItemsRequest);
+        read list_items(ListItemsRequest);
+        mutate put_item(PutItemRequest), transactions::put_item;
+        mutate update_item(UpdateItemRequest), transactions::update_item;
+        mutate delete_item(DeleteItemRequest), transactions::delete_item;
+        mutate take_item(TakeItemRequest), transactions::take_item;
+        mutate increment_item(IncrementItemRequest), transactions::increment_item;
+        mutate delete_collection(DeleteCollectionRequest), transactions::delete_collection;
+        mutate transact(TransactRequest), transactions::transact;
+        mutate batch_transact(BatchTransactRequest), transactions::batch_transact;
+    }
+}
+
+/// What the response to a transaction needs of its request.
+struct Asked {
+    /// The mask of the account. `None`: the account does not change, and is not returned.
+    mask: Option<ReadMask>,
+    /// Whether it has `-` in place of the account.
+    by_key: bool,
+}
+
+impl Asked {
+    fn of(mutation: &mutations::Mutation) -> Self {
+        let transaction = mutation.operation.transaction();
+        Asked {
+            mask: transaction
+                .filter(|one| one.changes_account() || one.creates())
+                .map(|_| mutation.mask.clone()),
+            by_key: transaction.is_some_and(|one| one.by_key),
+        }
+    }
+}
+
+macro_rules! item_mutations {
+    ($($request:ident => $convert:ident, $respond:expr;)*) => {
+        $(
+            impl Mutation<Service> for v1::$request {
+                async fn run(
+                    self,
+                    calls: &Calls,
+                    call: &Call,
+                    permit: Option<Arc<Permit>>,
+                ) -> Result<Self::Response, Failure> {
+                    let mutation = transactions::$convert(self)?;
+                    let asked = Asked::of(&mutation);
+                    let (realm, done) = carry_out(calls, mutation, call, permit).await?;
+                    let token = calls.shard.token(done.realm, done.index);
+                    let respond: fn(&RealmId, Asked, Done, Bytes) -> Self::Response = $respond;
+                    Ok(respond(&realm, asked, done, token))
+                }
+            }
+        )*
+    };
+}
+
+item_mutations! {
+    PutItemRequest => put_item, put;
+    UpdateItemRequest => update_item, updated;
+    DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
+    TakeItemRequest => take_item, taken;
+    IncrementItemRequest => increment_item, incremented;
+    DeleteCollectionRequest => delete_collection,
+        |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
+    TransactRequest => transact, transacted;
+}
+
+fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
+    v1::PutItemResponse {
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
+fn updated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::UpdateItemResponse {
+    v1::UpdateItemResponse {
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
+fn taken_item(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
+    items::to_message(items::item_name(realm, &key.account, &key.place), item)
+}
+
+fn taken(realm: &RealmId, _: Asked, mut done: Done, consistency_token: Bytes) -> v1::TakeItemResponse {
+    let state = (!done.account.id.is_realm()).then(|| accounts::state(done.account.state()));
+    v1::TakeItemResponse {
+        item: done.taken.pop().map(|one| taken_item(realm, one)),
+        account_id: done.account.id.to_string(),
+        account_state: state.unwrap_or_default().into(),
+        consistency_token,
+    }
+}
+
+fn incremented(
+    realm: &RealmId,
+    asked: Asked,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::IncrementItemResponse {
+    let found = Some(&done.account.id).filter(|id| asked.by_key && !id.is_realm());
+    v1::IncrementItemResponse {
+        account: found
+            .map(|id| accounts::account_name(realm, id))
+            .unwrap_or_default(),
+        value: done.items.number,
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
+fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TransactResponse {
+    let parts = done.items.parts.iter().map(|part| v1::TransactionPartResult {
+        item_etag: part.item_revision.to_string(),
+        revision: part.revision,
+    });
+    // A retry could not return these two fields.
+    let taken = done.taken.into_iter().map(|one| v1::Item {
+        etag: String::new(),
+        expire_time: None,
+        ..taken_item(realm, one)
+    });
+    let mut response = v1::TransactResponse {
+        taken: taken.collect(),
+        account: asked
+            .mask
+            .map(|mask| mask.apply(accounts::to_message(realm, done.account))),
+        parts: parts.collect(),
+        counters: done.items.counters,
+        consistency_token,
+        ..Default::default()
+    };
+    if response.parts.is_empty() {
+        response.item_etag = done.items.revision.to_string();
+        response.revision = done.revision;
+    }
+    response
+}
+
+impl Mutation<Service> for v1::BatchTransactRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        let all = transactions::batch_transact(self)?;
+        let asked: Vec<Option<Asked>> = all.iter().map(|one| one.as_ref().ok().map(Asked::of)).collect();
+        let requests = requests_of(&calls.writer, all, call).await?;
+        let answers = all_results(carry_out_all(calls, requests, call, permit, Box::pin(ready(()))).await?)?;
+        let mut response = v1::BatchTransactResponse::default();
+        let (mut bytes, mut newest) = (0, None);
+        for (answer, asked) in answers.into_iter().zip(asked) {
+            let mut result = v1::BatchTransactResult::default();
+            match answer {
+                Ok((realm, done)) => {
+                    newest = newest.max(Some((done.index, done.realm)));
+                    let one = asked.map(|asked| transacted(&realm, asked, done, Bytes::new()));
+                    bytes += one.as_ref().map_or(0, Message::encoded_len);
+                    result.response = one.filter(|_| bytes <= ANSWER_BYTES);
+                }
+                Err(failure) => result.error = Some(failure.of_item()),
+            }
+            response.results.push(result);
+        }
+        if let Some((index, realm)) = newest {
+            response.consistency_token = calls.shard.token(realm, index);
+        }
+        Ok(response)
+    }
+}

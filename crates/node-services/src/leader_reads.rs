@@ -1,0 +1,121 @@
+//! Reads on a node that lags behind the leader.
+//!
+//! Any node answers a read, but first it has to apply the log as far as the read requires. Usually
+//! that takes a few milliseconds. On a node with a slow disk it can take a second, and longer on
+//! one that is catching up. So after a short wait, this node also asks the leader, and returns
+//! whichever answer is ready first: the leader's or its own.
+
+use std::future::Future;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use futures::TryFutureExt;
+use holdfast_api::encoded::Encoded;
+use holdfast_consensus::CatchUp;
+use holdfast_markers::reached;
+use holdfast_metrics::handle;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::READS_FORWARDED_TOTAL;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::forwardable::{Exchange, Forwardable, Question};
+use holdfast_node_calls::router;
+use holdfast_node_shard::Shard;
+use holdfast_wire::status::settles;
+
+/// How long a read waits for this node to catch up before the leader is asked. It is much longer
+/// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(50);
+
+/// A read that any node can answer.
+pub(crate) trait Read: Forwardable {
+    /// Answers it from this node's state.
+    fn answer(
+        self,
+        calls: &Calls,
+        call: &Call,
+    ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+
+    /// The same answer. Its accounts may be copied from the cache.
+    fn answer_encoded(
+        self,
+        calls: &Calls,
+        call: &Call,
+    ) -> impl Future<Output = Result<Encoded<Self::Response>, Failure>> + Send {
+        self.answer(calls, call).map_ok(Encoded::from)
+    }
+}
+
+/// Answers a read here, or has the leader answer it if this node lags.
+pub(crate) async fn answer<M: Read>(
+    calls: &Calls,
+    read: M,
+    call: &Call,
+) -> Result<Encoded<M::Response>, Failure> {
+    if calls.shard.leadership().is_me {
+        return read.answer_encoded(calls, call).await;
+    }
+    // Boxed. Otherwise the leader would copy this large future with every read.
+    Box::pin(answer_or_ask(calls, read, call)).await
+}
+
+async fn answer_or_ask<M: Read>(
+    calls: &Calls,
+    read: M,
+    call: &Call,
+) -> Result<Encoded<M::Response>, Failure> {
+    let question = read.clone();
+    let (mut exchange, mut own) = (Exchange::of(&question), None);
+    {
+        let here = pin!(
+            read.answer_encoded(calls, call)
+                .map_ok(|answer| own = Some(answer))
+        );
+        first_answer(&calls.shard, here, &mut exchange, call).await?;
+    }
+    let answer = own.or(exchange.response.map(Encoded::from));
+    Ok(answer.expect("a read succeeds only with an answer"))
+}
+
+/// Waits until `here` ends, or the leader has answered. It is compiled once for all methods.
+async fn first_answer(
+    shard: &Shard,
+    here: Pin<&mut (dyn Future<Output = Result<(), Failure>> + Send + '_)>,
+    question: &mut dyn Question,
+    call: &Call,
+) -> Result<(), Failure> {
+    let catch_up = CatchUp::default();
+    let mut here = pin!(catch_up.observe(here));
+    tokio::select! {
+        biased;
+        answer = &mut here => return answer,
+        () = catch_up.takes(PATIENCE) => {}
+    }
+    tokio::select! {
+        biased;
+        answer = &mut here => answer,
+        Some(answer) = leaders_answer(shard, question, call) => answer,
+    }
+}
+
+/// Gives `question` the leader's answer. `None` if the leader cannot answer now, or runs a release
+/// that answers no reads of other nodes.
+async fn leaders_answer(
+    shard: &Shard,
+    question: &mut dyn Question,
+    call: &Call,
+) -> Option<Result<(), Failure>> {
+    let leader = shard.leadership().leader?;
+    if leader == shard.node.id() {
+        return None;
+    }
+    reached!("reads.leader-asked");
+    let answer = router::ask(shard, leader, question, call).ok()?;
+    match answer.await {
+        Err(failure) if !settles(failure.reason()) => None,
+        answer => {
+            handle!(counter READS_FORWARDED_TOTAL).increment(1);
+            Some(answer)
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The public gRPC services. Each handler reads the message, calls the modules that do the work,
+//! and builds the answer. [`Service::call`] has what all calls have in common, except for imports,
+//! whose requests are streams.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
+
+mod account;
+mod audit_log;
+mod batch;
+mod batched_calls;
+mod changes;
+mod cluster;
+mod confirm_time;
+mod consent;
+mod consumers;
+mod credentials;
+mod forward;
+mod forwarded;
+mod frame;
+mod get;
+mod handlers;
+mod history;
+mod identifiers;
+mod item_reads;
+mod items;
+mod leader_reads;
+mod lifecycle;
+mod list;
+mod login_rows;
+mod mirror;
+mod mutations;
+mod nodes;
+mod privacy;
+mod privacy_admin;
+mod realm;
+mod realm_life;
+mod receipt;
+mod revocation;
+mod roles;
+mod search;
+
+use std::sync::Arc;
+
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_members::Members;
+use holdfast_node_observe::Observer;
+use holdfast_node_shard::Shard;
+use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::node::Node;
+use holdfast_node_streams::Streams;
+
+/// The implementation of all public services.
+#[derive(Clone)]
+pub struct Service {
+    node: Arc<Node>,
+    shard: Arc<Shard>,
+    calls: Arc<Calls>,
+    members: Arc<Members>,
+    streams: Arc<Streams>,
+    observer: Arc<Observer>,
+}
+
+impl Service {
+    pub fn new(observer: &Arc<Observer>) -> Self {
+        Service {
+            node: observer.node.clone(),
+            shard: observer.shard.clone(),
+            calls: observer.calls.clone(),
+            members: observer.members.clone(),
+            streams: observer.streams.clone(),
+            observer: observer.clone(),
+        }
+    }
+
+    fn sight<'a>(&'a self, call: &'a Call) -> Sight<'a> {
+        Sight::of(&self.shard, &call.caller, call.realm.as_ref())
+    }
+}

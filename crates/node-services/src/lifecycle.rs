@@ -1,0 +1,70 @@
+//! LifecycleService: restrictions one by one, legal holds, purges at once, and merges. `mutations`
+//! carries the changes out.
+
+use holdfast_accounts::find_account;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_storage::schema::{self, RowView};
+use holdfast_wire::convert::{accounts, lifecycle as messages};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use holdfast_wire::v1::lifecycle_service_server::LifecycleService;
+
+use super::Service;
+use super::handlers::handlers;
+use crate::leader_reads::Read;
+
+impl LifecycleService for Service {
+    handlers! {
+        mutate add_restriction(AddRestrictionRequest), messages::add_restriction;
+        mutate remove_restriction(RemoveRestrictionRequest), messages::remove_restriction;
+        mutate place_legal_hold(PlaceLegalHoldRequest), messages::place_legal_hold;
+        read get_held_account(GetHeldAccountRequest);
+        mutate lift_legal_hold(LiftLegalHoldRequest), messages::lift_legal_hold;
+        mutate purge_account(PurgeAccountRequest), messages::purge_account;
+        mutate merge_accounts(MergeAccountsRequest), messages::merge_accounts;
+        mutate undo_merge(UndoMergeRequest), messages::undo_merge;
+    }
+}
+
+impl Read for v1::GetHeldAccountRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetHeldAccountResponse, Failure> {
+        let read = messages::get_held_account(self)?;
+        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline).await?;
+        let found = fresh.read(|rows| find_account(rows, &read.account)).await?;
+        let account = found.ok_or_else(|| Problem::not_readable(None))?.value;
+        let find = |rows: &RowView| {
+            let mut holds = account.legal_holds.iter();
+            Ok(holds
+                .find(|hold| hold.is_for(rows.realm(), &read.case_reference))
+                .cloned())
+        };
+        let hold = fresh.read(find).await?;
+        let hold = hold.ok_or_else(|| {
+            Failure::new(
+                Reason::LegalHoldNotFound,
+                "the account does not have a legal hold for this case",
+            )
+        })?;
+        let kept = match hold.kept_revision {
+            Some(revision) => {
+                let held =
+                    |rows: &RowView| schema::held::read(rows.stored(), rows.realm(), &account.id, revision);
+                fresh.read(held).await?
+            }
+            None => Some(account),
+        };
+        let kept = kept.ok_or_else(|| {
+            Failure::new(
+                Reason::Internal,
+                "the values that this hold keeps are missing; this is a bug in Holdfast, please report it",
+            )
+        })?;
+        Ok(v1::GetHeldAccountResponse {
+            account: Some(accounts::to_message(&fresh.realm().id, kept)),
+            consistency_token: fresh.token(),
+        })
+    }
+}

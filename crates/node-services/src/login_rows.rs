@@ -1,0 +1,202 @@
+//! ListCredentials and GetLoginRecord: an account, with its credentials and its last logins.
+
+use std::time::Duration;
+
+use holdfast_accounts::{self as accounts, LookedUp, Row, RowKey, Versioned, View, kind};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::Shard;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_node_write::feature_level;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::{RowView, passkey_sweep};
+use holdfast_types::{Account, AccountId, AccountState, Credential, Feature, Identifier, LoginActivity};
+use holdfast_wire::convert::credentials::{self as messages, LoginAccount};
+use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+
+/// Rows in which those of a login are asked for together with their account. So a login waits for
+/// the disk twice at most: for the claim, and for the rest.
+struct LoginRows<'r> {
+    rows: &'r RowView,
+    with_credentials: bool,
+}
+
+impl View for LoginRows<'_> {
+    type Error = EngineError;
+
+    fn row(&self, name: &RowKey) -> Result<Option<Versioned<Row>>, EngineError> {
+        self.rows.row(name)
+    }
+
+    fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
+        let account = self.rows.account(id)?;
+        // It may only be missing from memory.
+        if account.is_none() {
+            if self.with_credentials {
+                self.rows.mention(&RowKey::Credentials(id.clone()))?;
+            }
+            self.rows.mention(&RowKey::Activity(id.clone()))?;
+        }
+        Ok(account)
+    }
+}
+
+/// What the rows say of a login.
+struct Login {
+    account: Account,
+    matched: Option<Identifier>,
+    credentials: Vec<Credential>,
+    activity: LoginActivity,
+}
+
+/// Why there is no account to log in to.
+enum Missing {
+    /// The account does not exist, or has this state.
+    Account(Option<AccountState>),
+    Identifier,
+    /// See [`LookedUp::Disagreement`].
+    Disagreement,
+    Passkey,
+    /// After an upgrade, a passkey without a claim may exist.
+    PasskeyIndex,
+}
+
+impl LoginRows<'_> {
+    fn login(&self, wanted: &LoginAccount) -> Result<Result<Login, Missing>, EngineError> {
+        let (account, matched) = match self.find(wanted)? {
+            Ok(found) => found,
+            Err(missing) => return Ok(Err(missing)),
+        };
+        let (credentials, activity) = if self.with_credentials {
+            accounts::read_credentials(self, &account.id)?
+        } else {
+            let activity = self.get::<kind::Activity>(&account.id)?;
+            (Vec::new(), activity.map(|row| row.value).unwrap_or_default())
+        };
+        Ok(Ok(Login {
+            account,
+            matched,
+            credentials,
+            activity,
+        }))
+    }
+
+    fn find(
+        &self,
+        wanted: &LoginAccount,
+    ) -> Result<Result<(Account, Option<Identifier>), Missing>, EngineError> {
+        Ok(match wanted {
+            LoginAccount::Passkey(raw_id) => match accounts::look_up_passkey(self, raw_id)? {
+                Some(account) => Ok((account, None)),
+                None if passkey_sweep::is_complete(self.rows.stored())? => Err(Missing::Passkey),
+                None => Err(Missing::PasskeyIndex),
+            },
+            LoginAccount::Known(id) => match accounts::find_account(self, id)?.map(|row| row.value) {
+                Some(account) if account.state() != AccountState::Deleted => Ok((account, None)),
+                other => Err(Missing::Account(other.map(|account| account.state()))),
+            },
+            LoginAccount::Typed(name) => match accounts::look_up_login(self, name, self.rows.realm())? {
+                LookedUp::Found(account, matched) => Ok((*account, Some(matched))),
+                LookedUp::Nothing => Err(Missing::Identifier),
+                LookedUp::Disagreement => Err(Missing::Disagreement),
+            },
+        })
+    }
+}
+
+impl Missing {
+    fn failure(self, shard: &Shard) -> Failure {
+        match self {
+            Missing::Account(state) => Problem::not_readable(state).into(),
+            Missing::Identifier | Missing::Disagreement => Failure::new(
+                Reason::IdentifierNotFound,
+                "no account that can be logged in to matches this identifier",
+            ),
+            Missing::Passkey => Failure::new(
+                Reason::CredentialNotFound,
+                "no account has a passkey with this id",
+            ),
+            Missing::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
+                feature_level::not_final()
+            }
+            Missing::PasskeyIndex => {
+                let why = "the leader is still indexing the passkeys; until then, name the account";
+                let problem = Problem::new(Reason::IndexNotReady, why);
+                problem.retry_after(Duration::from_secs(1)).into()
+            }
+        }
+    }
+}
+
+pub(super) async fn list(
+    shard: &Shard,
+    read: messages::ListCredentials,
+    deadline: Deadline,
+) -> Result<v1::ListCredentialsResponse, Failure> {
+    let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
+        .await?
+        .for_mask(None);
+    let (wanted, with_credentials) = (LoginAccount::Known(read.account), true);
+    let login = fresh.read(|rows| {
+        LoginRows {
+            rows,
+            with_credentials,
+        }
+        .login(&wanted)
+    });
+    let login = login.await?.map_err(|missing| missing.failure(shard))?;
+    let credentials = login.credentials.into_iter();
+    Ok(v1::ListCredentialsResponse {
+        credentials: credentials
+            .map(|credential| messages::to_message(credential, false))
+            .collect(),
+        activity: Some(messages::activity_to_message(login.activity)),
+        consistency_token: fresh.token(),
+    })
+}
+
+pub(super) async fn login_record(
+    shard: &Shard,
+    mut read: messages::GetLoginRecord,
+    deadline: Deadline,
+) -> Result<v1::GetLoginRecordResponse, Failure> {
+    let with_credentials = !read.kinds.is_empty();
+    let mut again = true;
+    loop {
+        let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
+            .await?
+            .for_mask(read.mask.as_ref());
+        let login = fresh.read(|rows| {
+            LoginRows {
+                rows,
+                with_credentials,
+            }
+            .login(&read.account)
+        });
+        let mut login = match login.await? {
+            Ok(login) => login,
+            // As in LookupAccount, a linearizable look decides.
+            Err(Missing::Disagreement) if again => {
+                again = false;
+                read.freshness = Freshness::default();
+                continue;
+            }
+            Err(missing) => return Err(missing.failure(shard)),
+        };
+        let is_wanted = |credential: &Credential| read.kinds.contains(&credential.value.kind());
+        login.credentials.retain(is_wanted);
+        return Ok(v1::GetLoginRecordResponse {
+            consistency_token: fresh.token(),
+            ..messages::login_record(
+                &fresh.realm().id,
+                login.account,
+                login.matched,
+                login.credentials,
+                login.activity,
+                read.mask.as_ref(),
+            )
+        });
+    }
+}

@@ -1,0 +1,50 @@
+//! PrivacyService. `consent`, `consumers` and `receipt` carry its calls out.
+
+use holdfast_node_streams::personal_data;
+use holdfast_wire::convert::privacy as messages;
+use holdfast_wire::v1;
+use holdfast_wire::v1::privacy_service_server::PrivacyService;
+use tonic::{Request, Response, Status};
+
+use super::Service;
+use super::handlers::handlers;
+
+#[tonic::async_trait]
+impl PrivacyService for Service {
+    handlers! {
+        read list_consents(ListConsentsRequest);
+        read batch_get_purpose_keys(BatchGetPurposeKeysRequest);
+        read get_erasure_receipt(GetErasureReceiptRequest);
+    }
+
+    type ExportPersonalDataStream = personal_data::Answers;
+
+    async fn record_consent(
+        &self,
+        request: Request<v1::RecordConsentRequest>,
+    ) -> Result<Response<v1::RecordConsentResponse>, Status> {
+        self.mutate(request, |message| {
+            messages::record_consent(message, Default::default())
+        })
+        .await
+    }
+
+    async fn export_personal_data(
+        &self,
+        request: Request<v1::ExportPersonalDataRequest>,
+    ) -> Result<Response<personal_data::Answers>, Status> {
+        self.call(request, async |message, call, permit| {
+            let about = messages::about_account(&message.name, message.consistency, message.context)?;
+            personal_data::start(&self.streams, about, &call, permit).await
+        })
+        .await
+    }
+
+    async fn acknowledge_changes(
+        &self,
+        request: Request<v1::AcknowledgeChangesRequest>,
+    ) -> Result<Response<v1::AcknowledgeChangesResponse>, Status> {
+        self.mutate(request, |message| messages::acknowledge_changes(&message))
+            .await
+    }
+}

@@ -1,0 +1,259 @@
+//! PrivacyAdminService: the progress of erasures, the keys, and the dry run of retention.
+
+use std::sync::Arc;
+
+use holdfast_accounts::Expired;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_duties::privacy::{self, retaining};
+use holdfast_node_shard::reads::read_barrier;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_node_shard::{Shard, realms};
+use holdfast_node_write::feature_level;
+use holdfast_storage::schema::keys::{self, RECEIPT_KEY};
+use holdfast_storage::schema::{self, ledger, visit};
+use holdfast_types::{Feature, Millis};
+use holdfast_wire::convert::accounts::account_name;
+use holdfast_wire::convert::reads::PAGE_SIZE_MAX;
+use holdfast_wire::convert::{privacy as messages, time};
+use holdfast_wire::v1;
+use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminService;
+use tonic::{Request, Response, Status};
+
+use super::Service;
+use super::handlers::handlers;
+use crate::leader_reads::Read;
+
+#[tonic::async_trait]
+impl PrivacyAdminService for Service {
+    handlers! {
+        read list_consumers(ListConsumersRequest);
+        read list_retention_effects(ListRetentionEffectsRequest);
+    }
+
+    async fn get_privacy_status(
+        &self,
+        request: Request<v1::GetPrivacyStatusRequest>,
+    ) -> Result<Response<v1::GetPrivacyStatusResponse>, Status> {
+        self.call(request, async |_, _, _| {
+            let privacy = &self.observer.privacy;
+            let mut members = privacy.of_members().await;
+            // A member may have been removed during the wait. The stages below do not cover it.
+            let (present, me) = (self.shard.group.members(), self.shard.node.id());
+            members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
+            let (stages, last_number) = (
+                self.shard.look(ledger::stages)?.value,
+                self.shard.look(ledger::last)?,
+            );
+            let erasures = v1::ErasureStatus {
+                last_number,
+                recorded_number: stages.recorded,
+                ordered_number: stages.order().number,
+                clean_number: stages.clean,
+                final_number: stages.settled,
+                oldest_unclean_time: privacy.of_this_node().oldest_unclean_time,
+            };
+            Ok(v1::GetPrivacyStatusResponse {
+                erasures: Some(erasures),
+                keys: Some(key_status(&self.shard)?),
+                members,
+            })
+        })
+        .await
+    }
+
+    async fn forget(
+        &self,
+        request: Request<v1::ForgetRequest>,
+    ) -> Result<Response<v1::ForgetResponse>, Status> {
+        self.mutate(request, |message| messages::context(message.context))
+            .await
+    }
+
+    async fn rotate_keys(
+        &self,
+        request: Request<v1::RotateKeysRequest>,
+    ) -> Result<Response<v1::RotateKeysResponse>, Status> {
+        self.mutate(request, |message| messages::context(message.context))
+            .await
+    }
+
+    async fn give_up_secrets(
+        &self,
+        request: Request<v1::GiveUpSecretsRequest>,
+    ) -> Result<Response<v1::GiveUpSecretsResponse>, Status> {
+        self.mutate(request, |message| messages::give_up_secrets(&message))
+            .await
+    }
+
+    async fn delete_consumer(
+        &self,
+        request: Request<v1::DeleteConsumerRequest>,
+    ) -> Result<Response<v1::DeleteConsumerResponse>, Status> {
+        self.mutate(request, |message| messages::delete_consumer(&message))
+            .await
+    }
+}
+
+fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
+    let (stored, visit) = (shard.look(keys::read)?.value, shard.look(visit::read)?.value);
+    let state = match stored.current() {
+        _ if stored.giving_up => v1::KeyState::GivingUp,
+        _ if !stored.proposed.is_empty() => v1::KeyState::Proposed,
+        None => v1::KeyState::None,
+        Some(_) if stored.resealed => v1::KeyState::Sealed,
+        Some(_) => v1::KeyState::Resealing,
+    };
+    let data_keys = stored
+        .keys
+        .iter()
+        .filter(|key| key.key_id() != RECEIPT_KEY)
+        .map(|key| v1::DataKey {
+            id: key.id,
+            root_key: key.root_key.clone(),
+            create_time: Some(time::timestamp(Millis(key.create_time_ms))),
+        });
+    let is_visiting =
+        state == v1::KeyState::Resealing && stored.current().map(u32::from) == Some(visit.key_id);
+    let mut earlier_verifier_keys = stored.earlier_verifier_keys.clone();
+    let verifier_key = match stored.current() {
+        // A key that is only proposed may still be replaced.
+        None => String::new(),
+        Some(_) if shard.keys.is_inherited(&stored) => {
+            earlier_verifier_keys.push(stored.verifier_key.clone());
+            shard
+                .keys
+                .signer(&stored)
+                .map(|key| key.verifier_key())
+                .unwrap_or_default()
+        }
+        Some(_) => stored.verifier_key.clone(),
+    };
+    Ok(v1::KeyStatus {
+        state: state.into(),
+        generation: stored.generation,
+        data_keys: data_keys.collect(),
+        proposed_root_key: stored
+            .proposed
+            .last()
+            .map(|key| key.root_key.clone())
+            .unwrap_or_default(),
+        // The visit that seals is followed by one that only checks.
+        resealed_ratio: match (is_visiting, visit.resealed_some) {
+            (true, true) => visit.ratio(),
+            (true, false) => f64::from(u8::from(visit.is_check)),
+            (false, _) => 0.0,
+        },
+        verifier_key,
+        earlier_verifier_keys,
+    })
+}
+
+impl Mutation<Service> for v1::ForgetRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        messages::context(self.context)?;
+        feature_level::ensure(&calls.writer, Feature::Erasures, call.deadline).await?;
+        read_barrier(&calls.shard, call.deadline).await?;
+        let number = calls.shard.look(ledger::last)?;
+        let index = privacy::advance(&calls.writer, |stages| stages.asked = stages.asked.max(number)).await?;
+        let consistency_token = calls.shard.token(realms::DEFAULT, index);
+        Ok(v1::ForgetResponse {
+            number,
+            consistency_token,
+        })
+    }
+}
+
+impl Mutation<Service> for v1::RotateKeysRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        messages::context(self.context.clone())?;
+        let feature = if self.receipt_key {
+            Feature::KeyReplacement
+        } else {
+            Feature::Sealing
+        };
+        feature_level::ensure(&calls.writer, feature, call.deadline).await?;
+        // A new cluster gets its first keys with this realm.
+        realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
+        let generation = privacy::keys::rotate(&calls.writer, &self).await?;
+        let consistency_token = calls
+            .shard
+            .token(realms::DEFAULT, calls.shard.group.applied_index());
+        Ok(v1::RotateKeysResponse {
+            generation,
+            consistency_token,
+        })
+    }
+}
+
+impl Mutation<Service> for v1::GiveUpSecretsRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        messages::give_up_secrets(&self)?;
+        feature_level::ensure(&calls.writer, Feature::KeyReplacement, call.deadline).await?;
+        let generation = privacy::giving_up::begin(&calls.writer, &self.lost_root_key).await?;
+        let consistency_token = calls
+            .shard
+            .token(realms::DEFAULT, calls.shard.group.applied_index());
+        Ok(v1::GiveUpSecretsResponse {
+            generation,
+            consistency_token,
+        })
+    }
+}
+
+impl Read for v1::ListRetentionEffectsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let list = messages::list_retention_effects(self)?;
+        let fresh = fresh_rows(&calls.shard, &list.realm, &list.freshness, call.deadline).await?;
+        let (rows, realm) = (fresh.rows_in(fresh.view.clone()), fresh.realm());
+        let rules = list.rules.as_ref().unwrap_or(&realm.config.retention);
+        let found = retaining::find(
+            &rows,
+            rules,
+            calls.shard.sure_time(&*fresh.view)?,
+            list.after.as_ref(),
+            PAGE_SIZE_MAX,
+        );
+        let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+        let effects = found.expired.into_iter().map(|(account, expired)| {
+            let name = account_name(&realm.id, &account);
+            match expired {
+                Expired::Account(active) => v1::RetentionEffect {
+                    name,
+                    inactive_since_time: Some(time::timestamp(active)),
+                    ..Default::default()
+                },
+                Expired::Attributes(expired_attributes) => v1::RetentionEffect {
+                    name,
+                    expired_attributes,
+                    ..Default::default()
+                },
+            }
+        });
+        let token_after = |last| list.token_after(schema::account::slot(realm, &last), last);
+        Ok(v1::ListRetentionEffectsResponse {
+            effects: effects.collect(),
+            examined_accounts: found.examined as u64,
+            next_page_token: found.last.map(token_after).unwrap_or_default(),
+            consistency_token: fresh.token(),
+        })
+    }
+}

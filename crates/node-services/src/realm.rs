@@ -1,0 +1,211 @@
+//! RealmService, on the admin port: the rules of a realm. `realm_life` creates and deletes realms.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{Versioned, check_config, renames_claims};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_shard::reads::{fresh_view, read_barrier};
+use holdfast_node_shard::{Shard, realms, rules};
+use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::{declarations, features};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_types::{FieldViolation, Realm, RealmConfig, RealmId, Rejection};
+use holdfast_wire::convert::{mirror, reads, realm_life, realms as messages};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use holdfast_wire::v1::realm_service_server::RealmService;
+use tonic::{Request, Response, Status};
+
+use super::Service;
+use super::handlers::handlers;
+use super::search::add_progress;
+use crate::leader_reads::Read;
+
+#[tonic::async_trait]
+impl RealmService for Service {
+    handlers! {
+        read get_realm(GetRealmRequest);
+        read list_realms(ListRealmsRequest);
+        mutate delete_realm(DeleteRealmRequest), realm_life::delete_realm;
+        mutate undelete_realm(UndeleteRealmRequest), realm_life::undelete_realm;
+        mutate set_mirror(SetMirrorRequest), mirror::set_mirror;
+    }
+
+    async fn update_realm(
+        &self,
+        mut request: Request<v1::UpdateRealmRequest>,
+    ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
+        // The leader may run an earlier release.
+        let message = request.get_mut();
+        messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
+        self.mutate(request, messages::update_realm).await
+    }
+
+    async fn create_realm(
+        &self,
+        mut request: Request<v1::CreateRealmRequest>,
+    ) -> Result<Response<v1::CreateRealmResponse>, Status> {
+        let message = request.get_mut();
+        messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
+        self.mutate(request, realm_life::create_realm).await
+    }
+}
+
+impl Read for v1::GetRealmRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetRealmResponse, Failure> {
+        let read = reads::get_realm(self)?;
+        let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
+        let realm = &realms::even_if_deleted(&calls.shard, &fresh.view, &read.realm)?.value;
+        Ok(v1::GetRealmResponse {
+            realm: Some(described(&calls.shard, &*fresh.view, realm)?),
+            consistency_token: calls.shard.token(realm.number, fresh.index),
+        })
+    }
+}
+
+/// A realm with its usage and the progress of its indexes.
+pub(super) fn described(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<v1::Realm, Failure> {
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    let mut message = messages::to_message(realm);
+    add_progress(shard, view, realm, &mut message)?;
+    if let Some(usage) = schema::usage::of_realm(view, realm.number).map_err(unreadable)? {
+        let callers = schema::usage::of_callers(view, realm.number).map_err(unreadable)?;
+        message.usage = Some(realm_life::usage_to_message(usage, callers));
+    }
+    Ok(message)
+}
+
+impl Mutation<Service> for v1::UpdateRealmRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _permit: Option<Arc<Permit>>,
+    ) -> Result<v1::UpdateRealmResponse, Failure> {
+        let mut update = messages::update_realm(self)?;
+        call.complete(&mut update.actor);
+        Box::pin(check_declarations(calls, &update, call)).await?;
+        let basis = Basis::Acknowledged(call.deadline);
+        let decide = |view: &Arc<dyn View>| decide(&calls.shard, view, &update, call);
+        let changed = calls.writer.change("the realm's rules", basis, decide).await?;
+        let realm = changed.value;
+        if changed.is_written {
+            tracing::info!(
+                realm = %realm.id,
+                revision = realm.revision,
+                actor = update.actor.actor,
+                reason = update.actor.reason,
+                "the realm's rules were changed"
+            );
+        }
+        Ok(v1::UpdateRealmResponse {
+            realm: Some(messages::to_message(&realm)),
+            consistency_token: calls.shard.token(realm.number, changed.index),
+        })
+    }
+}
+
+/// The realm, if it has this etag.
+pub(super) fn as_expected(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    realm: &RealmId,
+    etag: &str,
+) -> Result<Arc<Versioned<Realm>>, Failure> {
+    let found = realms::by_name(shard, view, realm)?;
+    let current = messages::etag(&found.value);
+    if current != etag {
+        let message = "the realm's rules have changed since this etag was read";
+        return Err(Problem::new(Reason::EtagMismatch, message)
+            .fact("current_etag", current)
+            .into());
+    }
+    Ok(found)
+}
+
+/// This may wait for a scan, so it comes before the decision. The etag ties both to the same rules.
+async fn check_declarations(
+    calls: &Calls,
+    update: &messages::UpdateRealm,
+    call: &Call,
+) -> Result<(), Failure> {
+    if !update.rules.has_collections() {
+        return Ok(());
+    }
+    read_barrier(&calls.shard, call.deadline).await?;
+    let view = calls.shard.group.view();
+    let realm = &as_expected(&calls.shard, &view, &update.realm, &update.etag)?.value;
+    let after = update.rules.apply(&realm.config);
+    declarations::check(&calls.writer, view, realm, &after, call.deadline).await
+}
+
+/// The realm after an update.
+fn decide(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    update: &messages::UpdateRealm,
+    call: &Call,
+) -> Result<Decision<Realm>, Failure> {
+    let found = as_expected(shard, view, &update.realm, &update.etag)?;
+    let mut config = update.rules.apply(&found.value.config);
+    // A program from before 0.4.0 sends all collections back without this field.
+    for (name, collection) in &mut config.collections {
+        let before = found.value.config.collections.get(name);
+        collection.secret = collection.secret.or(before.and_then(|before| before.secret));
+    }
+    if takes_from_others(&config) != takes_from_others(&found.value.config) {
+        rules::require(shard, &call.caller, None, &[])?;
+    }
+    let mut violations = check_config(&config);
+    violations.extend(fixed_by_accounts(shard, &**view, &found.value, &config)?);
+    if !violations.is_empty() {
+        return Err(Rejection::Invalid(violations).into());
+    }
+    let realm = Realm {
+        config,
+        revision: found.value.revision + 1,
+        ..found.value.clone()
+    };
+    if update.validate_only {
+        return Ok(Decision::keep(realm));
+    }
+    let feature = features::of_rules(&realm.config);
+    Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(feature, call.deadline))
+}
+
+/// The rules that decide how much of the cluster a realm takes. Its own operators cannot change
+/// them.
+fn takes_from_others(config: &RealmConfig) -> impl PartialEq {
+    let kept = (
+        config.request_window_ms,
+        config.change_retention_ms,
+        config.change_log_bytes_max,
+    );
+    (config.share, &config.caller_shares, kept)
+}
+
+/// Refuses to change some rules once the realm has had an account. They determine the names of
+/// claims, the rows that reserve identifiers. The proposal has a guard for the same condition.
+fn fixed_by_accounts(
+    shard: &Shard,
+    view: &dyn View,
+    realm: &Realm,
+    config: &RealmConfig,
+) -> Result<Option<FieldViolation>, Failure> {
+    if !renames_claims(&realm.config, config) {
+        return Ok(None);
+    }
+    let inhabited = schema::inhabited::read(view, realm.number);
+    if !inhabited.map_err(|error| shard.stop_on_unreadable_row(&error))? {
+        return Ok(None);
+    }
+    Ok(Some(FieldViolation::new(
+        "realm.config.email_local_part_case_insensitive",
+        "cannot change once the realm has had an account",
+    )))
+}

@@ -1,0 +1,230 @@
+//! ListRealms, CreateRealm, DeleteRealm and UndeleteRealm. Only operators of the whole cluster may
+//! call them. The leader purges a deleted realm later, in a duty.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{Versioned, check_config};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_shard::reads::fresh_view;
+use holdfast_node_shard::{Shard, realms, rules};
+use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::features;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_types::{Deletion, Erasure, Feature, Realm, RealmId, Rejection, SearchIndexes};
+use holdfast_wire::convert::realm_life::{self, RealmChange};
+use holdfast_wire::convert::realms::{self as messages, NewRules};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use prost::Message;
+
+use super::Service;
+use super::account::ANSWER_BYTES;
+use super::realm::described;
+use crate::leader_reads::Read;
+
+/// The most realms of a cluster. Some duties read all of them every second.
+const REALMS_MAX: usize = 1_000;
+
+/// A realm after a change, and the mutation that stores it.
+type Changed = (Realm, holdfast_machine::Mutation);
+
+fn all(shard: &Shard, view: &dyn View) -> Result<Vec<Realm>, Failure> {
+    let all: Result<_, EngineError> = schema::realm::all(view).map(|realm| Ok(realm?.value)).collect();
+    all.map_err(|error| shard.stop_on_unreadable_row(&error))
+}
+
+impl Read for v1::ListRealmsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let (list, shard) = (realm_life::list_realms(self)?, &calls.shard);
+        let fresh = fresh_view(shard, &list.freshness, call.deadline).await?;
+        let mut rest = all(shard, &*fresh.view)?;
+        rest.retain(|realm| realm.id.as_str().as_bytes() > &list.after[..]);
+        rest.sort_by(|one, other| one.id.cmp(&other.id));
+        let mut answer = v1::ListRealmsResponse {
+            consistency_token: shard.token(realms::DEFAULT, fresh.index),
+            ..Default::default()
+        };
+        let mut bytes = 0;
+        for (count, realm) in (1..).zip(&rest) {
+            let message = described(shard, &*fresh.view, realm)?;
+            bytes += message.encoded_len();
+            answer.realms.push(message);
+            // A realm with all the names that it may have takes about a MiB.
+            if (count >= list.page_size || bytes >= ANSWER_BYTES / 2) && count < rest.len() {
+                answer.next_page_token = realm_life::token_after(&realm.id);
+                break;
+            }
+        }
+        Ok(answer)
+    }
+}
+
+macro_rules! realm_mutations {
+    ($($request:ident => $convert:ident, $decide:ident, $verb:literal;)*) => {
+        $(
+            impl Mutation<Service> for v1::$request {
+                async fn run(self, calls: &Calls, call: &Call, _: Option<Arc<Permit>>) -> Result<Self::Response, Failure> {
+                    let (realm, index) = change(calls, call, realm_life::$convert(self)?, $decide, $verb).await?;
+                    Ok(Self::Response {
+                        consistency_token: calls.shard.token(realm.number, index),
+                        realm: Some(messages::to_message(&realm)),
+                    })
+                }
+            }
+        )*
+    };
+}
+
+realm_mutations! {
+    CreateRealmRequest => create_realm, create, "created";
+    DeleteRealmRequest => delete_realm, delete, "deleted";
+    UndeleteRealmRequest => undelete_realm, undelete, "undeleted";
+}
+
+/// Returns the realm after the change, and the log index at which it is so.
+async fn change<T: Sync>(
+    calls: &Calls,
+    call: &Call,
+    request: RealmChange<T>,
+    decide: impl Fn(&Shard, &Arc<dyn View>, &RealmChange<T>) -> Result<Changed, Failure> + Sync,
+    verb: &str,
+) -> Result<(Realm, u64), Failure> {
+    let changed = calls
+        .writer
+        .change("the realms", Basis::Acknowledged(call.deadline), |view| {
+            rules::require(&calls.shard, &call.caller, None, &[])?;
+            let (realm, mutation) = decide(&calls.shard, view, &request)?;
+            let feature = features::of_rules(&realm.config).max(Feature::Realms);
+            Ok(match request.validate_only || mutation.writes.is_empty() {
+                true => Decision::keep(realm),
+                false => Decision::write(mutation, realm).needing(feature, call.deadline),
+            })
+        });
+    let changed = changed.await?;
+    if changed.is_written {
+        let actor = &request.actor;
+        tracing::info!(realm = %request.realm, actor = actor.actor, reason = actor.reason, "a realm was {verb}");
+    }
+    Ok((changed.value, changed.index))
+}
+
+fn create(
+    shard: &Shard,
+    view: &Arc<dyn View>,
+    request: &RealmChange<(Option<RealmId>, NewRules)>,
+) -> Result<Changed, Failure> {
+    // The first leader creates this one. Until then, no other may take its name.
+    realms::by_name(shard, view, &RealmId::default_realm())?;
+    let all = all(shard, &**view)?;
+    if let Some(other) = all.iter().find(|other| other.id == request.realm) {
+        let state = if other.deletion.is_some() {
+            "is deleted, but keeps its name until it is purged"
+        } else {
+            "exists already"
+        };
+        return Err(Failure::new(
+            Reason::RealmExists,
+            format!("the realm {} {state}", other.id),
+        ));
+    }
+    if all.len() >= REALMS_MAX {
+        let why =
+            format!("a cluster has at most {REALMS_MAX} realms, including those that wait for their purge");
+        let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("realm", why);
+        return Err(problem
+            .fact("what", "realms")
+            .fact("limit", REALMS_MAX)
+            .fact("actual", all.len() + 1)
+            .into());
+    }
+    let no_keys = |error| {
+        Failure::new(
+            Reason::Internal,
+            format!("the operating system provides no random numbers: {error}"),
+        )
+    };
+    let mut realm = schema::founding::fresh_realm(request.realm.clone()).map_err(no_keys)?;
+    let (rules_of, rules) = &request.details;
+    if let Some(model) = rules_of {
+        realm.config = realms::by_name(shard, view, model)?.value.config.clone();
+        realm.config.mirror = None;
+    }
+    realm.config = rules.apply(&realm.config);
+    // There are no accounts to index.
+    let fields = std::mem::take(&mut realm.config.search.fields);
+    realm.config.search = SearchIndexes {
+        ready: fields.clone(),
+        fields,
+        sweeping: false,
+    };
+    let violations = check_config(&realm.config);
+    if !violations.is_empty() {
+        return Err(Rejection::Invalid(violations).into());
+    }
+    let mutation = schema::realm::create(&**view, &mut realm);
+    Ok((
+        realm,
+        mutation.map_err(|error| shard.stop_on_unreadable_row(&error))?,
+    ))
+}
+
+fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<Changed, Failure> {
+    let found = realms::by_name(shard, view, &request.realm)?;
+    // A hold may still be placed before this takes effect. So the purge looks again.
+    let usage = schema::usage::of_realm(&**view, found.value.number);
+    let held = usage
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?
+        .unwrap_or_default()
+        .held_accounts;
+    if held > 0 {
+        let why = format!("legal holds forbid that this realm is deleted; accounts with a hold: {held}");
+        return Err(Failure::new(Reason::LegalHold, why));
+    }
+    let now = shard.wall();
+    let deletion = Deletion {
+        request_time: now,
+        purge_time: now.plus(request.details),
+        purged: false,
+    };
+    with_deletion(shard, &**view, &found, Some(deletion))
+}
+
+fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> Result<Changed, Failure> {
+    let found = realms::even_if_deleted(shard, view, &request.realm)?;
+    if let Some(mut deletion) = found.value.deletion {
+        // The leader may not have noticed yet that the grace period is over.
+        deletion.purged |= deletion.purge_time <= shard.wall();
+        if !deletion.purged {
+            return with_deletion(shard, &**view, &found, None);
+        }
+        let deletion = Some(deletion);
+        realms::require_in_use(&Realm {
+            deletion,
+            ..found.value.clone()
+        })?;
+    }
+    Ok((found.value.clone(), Default::default()))
+}
+
+/// Changes the deletion of a realm, and notes that in the ledger.
+fn with_deletion(
+    shard: &Shard,
+    view: &dyn View,
+    realm: &Versioned<Realm>,
+    deletion: Option<Deletion>,
+) -> Result<Changed, Failure> {
+    let (after, mut mutation) = schema::realm::with_deletion(realm, deletion);
+    if shard.state_in(view)?.has(Feature::RequestsInLedger) {
+        let entry = schema::ledger::append(
+            view,
+            [(Some(&after), &Erasure::of_deletion(None, deletion, false))],
+        );
+        mutation.extend(entry.map_err(|error| shard.stop_on_unreadable_row(&error))?);
+    }
+    Ok((after, mutation))
+}

@@ -1,0 +1,181 @@
+//! Finds the purge that a receipt is about: that of an account, or that of its realm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_accounts::{Versioned, View as _, find_person};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::{Shard, rules};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::reading::{self, Likely, Reading};
+use holdfast_storage::schema::ledger;
+use holdfast_storage::schema::purged_realm::{self, PurgedRealm};
+use holdfast_types::{
+    Account, AccountId, AccountState, Caller, Erasure, Millis, Realm, RealmId, RealmNumber, Role,
+};
+use holdfast_wire::convert::accounts::{account_name, realm_name};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+
+const REMAINS: &str = "the account's id, who changed which fields when, and keyed hashes of identifiers until their quarantine ends";
+const REMAINS_OF_REALM: &str = "the realm's name, the ids of its accounts, and who changed which fields when";
+const ROLES: &[Role] = &[Role::Support];
+
+/// What was purged.
+pub(super) struct Subject {
+    pub(super) realm: RealmNumber,
+    /// The number of the purge in the ledger. 0: it has none yet.
+    pub(super) entry: u64,
+    pub(super) purge_time: Millis,
+    /// When a merge first emptied the account, or one that the purge names.
+    pub(super) merge_time: Option<Millis>,
+    /// The lines of the receipt that name it.
+    pub(super) lines: [(&'static str, String); 2],
+    pub(super) remains: &'static str,
+}
+
+/// A request for a receipt in the realms that have had one name.
+pub(super) struct Asked<'a> {
+    pub(super) shard: &'a Shard,
+    pub(super) view: &'a Arc<dyn View>,
+    pub(super) realm: &'a RealmId,
+    pub(super) caller: &'a Caller,
+    pub(super) deadline: Deadline,
+}
+
+impl Asked<'_> {
+    /// The result of `read`, whose rows other threads fetch. It may be called more than once.
+    pub(super) async fn read<T>(
+        &self,
+        read: impl Fn(Arc<dyn View>) -> Result<T, EngineError>,
+    ) -> Result<T, Failure> {
+        let mut readings = [Reading::new(Likely::Present)];
+        let completed = reading::complete(self.view, &mut readings, |_, view| read(view));
+        let completed = tokio::time::timeout(self.deadline.left(), completed).await;
+        let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
+        let result = completed.and_then(|()| readings[0].take().expect("the reading is complete"));
+        result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+    }
+
+    fn newest(&self) -> Result<Known, Failure> {
+        Known::find(self.shard, self.view, (self.realm, None), (self.caller, ROLES))
+    }
+
+    /// The purged realms that the caller may know of, oldest first.
+    fn purged(&self) -> Result<Vec<PurgedRealm>, Failure> {
+        match rules::enforced(self.shard)? {
+            Some(rules) if !rules.value.allow(self.caller.as_str(), None, ROLES) => Ok(Vec::new()),
+            _ => purged_realm::named(&**self.view, self.realm)
+                .map_err(|error| self.shard.stop_on_unreadable_row(&error)),
+        }
+    }
+
+    /// The realm that was purged last.
+    pub(super) fn whole_realm(&self) -> Result<Subject, Failure> {
+        let newest = self.newest()?;
+        let Some(purged) = self.purged()?.pop() else {
+            let state = newest
+                .require_in_use()
+                .map_or(AccountState::PendingDeletion, |()| AccountState::Active);
+            return Err(not_purged("realm", state));
+        };
+        let is_reused = if newest.number() == purged.number {
+            "no"
+        } else {
+            "yes"
+        };
+        Ok(Subject {
+            realm: purged.number,
+            entry: purged.entry,
+            purge_time: purged.stamp.millis(),
+            merge_time: None,
+            lines: [
+                ("realm", realm_name(self.realm)),
+                ("a later realm has this name", is_reused.into()),
+            ],
+            remains: REMAINS_OF_REALM,
+        })
+    }
+
+    /// The account with this id in the newest realm that has had one.
+    pub(super) async fn account(&self, id: &AccountId) -> Result<Subject, Failure> {
+        if let Known::Present(realm) = self.newest()? {
+            let person = self.read(|view| find_person(&self.shard.rows(view, realm.clone()), id));
+            if let Some(person) = person.await? {
+                return self.person(&realm, id, &person).await;
+            }
+        }
+        for purged in self.purged()?.iter().rev() {
+            let found = self.read(|view| Ok((purged.account(&*view, id)?, purged.is_complete(&*view)?)));
+            let (former, is_complete) = found.await?;
+            if let Some(former) = former {
+                let name = account_name(self.realm, id);
+                let purged_as = if former.entry == purged.entry {
+                    realm_name(self.realm)
+                } else {
+                    name.clone()
+                };
+                return Ok(Subject {
+                    realm: purged.number,
+                    entry: former.entry,
+                    purge_time: Millis(former.purge_time_ms),
+                    merge_time: None,
+                    lines: [("account", name), ("purged as", purged_as)],
+                    remains: REMAINS,
+                });
+            }
+            if !is_complete {
+                let problem = Problem::new(Reason::IndexNotReady, "the leader is still purging the realm");
+                return Err(problem.retry_after(Duration::from_secs(1)).into());
+            }
+        }
+        Err(Problem::not_readable(None).into())
+    }
+
+    /// `person` is the account with this id, or the survivor of its merge.
+    async fn person(
+        &self,
+        realm: &Arc<Versioned<Realm>>,
+        id: &AccountId,
+        person: &Account,
+    ) -> Result<Subject, Failure> {
+        let deletion = person.deletion.filter(|deletion| deletion.purged);
+        let deletion = deletion.ok_or_else(|| not_purged("account", person.state()))?;
+        let entry = self
+            .read(|view| ledger::purge_of(&*view, realm.value.number, &person.id))
+            .await?;
+        let mut parts = vec![id];
+        if let Some(Erasure::Purged { merged, .. }) = entry.as_ref().map(|entry| &entry.erasure) {
+            parts.extend(merged);
+        }
+        let merge_time = self.read(|view| {
+            let (rows, mut times) = (self.shard.rows(view, realm.clone()), Vec::new());
+            for part in &parts {
+                // Nothing changes an account while it is merged.
+                let merged = rows.account(part)?.filter(|row| row.value.merge.is_some());
+                times.extend(merged.map(|row| row.value.update_time));
+            }
+            Ok(times.into_iter().min())
+        });
+        let merge_time = merge_time.await?;
+        Ok(Subject {
+            realm: realm.value.number,
+            merge_time,
+            entry: entry.map_or(0, |entry| entry.number),
+            purge_time: deletion.purge_time,
+            lines: [
+                ("account", account_name(self.realm, id)),
+                ("purged as", account_name(self.realm, &person.id)),
+            ],
+            remains: REMAINS,
+        })
+    }
+}
+
+fn not_purged(what: &str, state: AccountState) -> Failure {
+    let why = format!("the {what} is not purged, so there is no receipt");
+    Problem::new(Reason::StateForbids, why)
+        .fact("state", state.name())
+        .into()
+}

@@ -1,0 +1,220 @@
+//! AccessService, on the admin port: the rules that give callers their roles. `revocation` and
+//! `audit_log` have its other methods.
+
+use std::sync::Arc;
+
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_shard::node::Node;
+use holdfast_node_shard::reads::fresh_view;
+use holdfast_node_shard::realms;
+use holdfast_node_transport as transport;
+use holdfast_node_write::change::{Basis, Decision};
+use holdfast_node_write::features;
+use holdfast_storage::schema;
+use holdfast_types::{
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, Caller, Feature, FieldViolation, PATTERN,
+    Role, TOKEN_CALLER, is_verified_name,
+};
+use holdfast_wire::convert::{access as messages, audit, time};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use holdfast_wire::v1::access_service_server::AccessService;
+use tonic::{Request, Response, Status};
+
+use super::handlers::handlers;
+use super::{Service, audit_log};
+use crate::leader_reads::Read;
+
+#[tonic::async_trait]
+impl AccessService for Service {
+    handlers! {
+        read get_access(GetAccessRequest);
+        mutate update_access(UpdateAccessRequest), messages::update_access;
+        mutate revoke_certificate(RevokeCertificateRequest), messages::revoke_certificate;
+        mutate stop_caller(StopCallerRequest), messages::stop_caller;
+        read list_audit_records(ListAuditRecordsRequest);
+    }
+
+    async fn get_caller(
+        &self,
+        request: Request<v1::GetCallerRequest>,
+    ) -> Result<Response<v1::GetCallerResponse>, Status> {
+        self.call(request, async |message, call: Call, _permit| {
+            let freshness = messages::get_caller(message)?;
+            let fresh = fresh_view(&self.shard, &freshness, call.deadline).await?;
+            let rules = self.shard.access.read(&fresh.view);
+            let rules = rules.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
+            let none = AccessRules::default();
+            let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
+            let certificate = call.certificate.as_ref();
+            let name = call.caller.as_str();
+            let roles = rules.roles_of(name, None).into_iter();
+            Ok(v1::GetCallerResponse {
+                name: name.to_owned(),
+                realm_rules: rules
+                    .realms_of(name)
+                    .map(|one| messages::realm_rule(name, one))
+                    .collect(),
+                certified: is_certified(&self.node, &call.caller),
+                enforced: transport::knows_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
+                roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
+                consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
+                certificate_serial_number: call.serial_number(),
+                certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
+            })
+        })
+        .await
+    }
+}
+
+impl Read for v1::GetAccessRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::GetAccessResponse, Failure> {
+        let freshness = messages::get_access(self)?;
+        let fresh = fresh_view(&calls.shard, &freshness, call.deadline).await?;
+        let rules = calls.shard.access.read(&fresh.view);
+        let rules = rules.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+        let none = AccessRules::default();
+        Ok(v1::GetAccessResponse {
+            access: Some(messages::to_message(
+                rules.as_ref().map_or(&none, |rules| &rules.value),
+            )),
+            consistency_token: calls.shard.token(realms::DEFAULT, fresh.index),
+        })
+    }
+}
+
+impl Read for v1::ListAuditRecordsRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListAuditRecordsResponse, Failure> {
+        audit_log::page(&calls.shard, audit::list_audit_records(self)?, call.deadline).await
+    }
+}
+
+/// Whether the caller's name is from a certificate or a token.
+pub(super) fn is_certified(node: &Node, caller: &Caller) -> bool {
+    transport::knows_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
+}
+
+impl Mutation<Service> for v1::UpdateAccessRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        _permit: Option<Arc<Permit>>,
+    ) -> Result<v1::UpdateAccessResponse, Failure> {
+        let update = messages::update_access(self)?;
+        let basis = Basis::Acknowledged(call.deadline);
+        let change = calls.writer.change("the rules", basis, |view| {
+            let found = calls.shard.access.read(view);
+            let found = found.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+            let none = AccessRules::default();
+            let current = found.as_ref().map_or(&none, |found| &found.value);
+            let etag = messages::etag(current);
+            if etag != update.etag {
+                let message = "the rules have changed since this etag was read";
+                return Err(Problem::new(Reason::EtagMismatch, message)
+                    .fact("current_etag", etag)
+                    .into());
+            }
+            let rules = changed(&calls.node, current, &update.change, &call.caller)?;
+            if update.validate_only {
+                return Ok(Decision::keep(rules));
+            }
+            let mutation = schema::access::change(found.as_deref(), &rules);
+            // Release 0.3.0 would drop a rule without roles at its next change of the rules.
+            let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
+            let has_mover = rules.roles.values().chain(rules.realm_roles.values().flat_map(|realms| realms.values())).any(|roles| roles.contains(&Role::Mover));
+            let feature = features::newest([
+                (true, Feature::Roles),
+                (!rules.realm_roles.is_empty(), Feature::Realms),
+                (has_mover, Feature::Moves),
+                (gives_none, Feature::StoppedCallers),
+                (rules.patterns().next().is_some(), Feature::Tokens),
+            ]);
+            Ok(Decision::write(mutation, rules).needing(feature, call.deadline))
+        });
+        let rules = change.await?;
+        if rules.is_written {
+            tracing::info!(
+                caller = call.caller.as_str(),
+                rules = rules.value.roles.len(),
+                actor = update.actor.actor,
+                reason = update.actor.reason,
+                "the rules about who may do what were changed"
+            );
+        }
+        Ok(v1::UpdateAccessResponse {
+            access: Some(messages::to_message(&rules.value)),
+            consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
+        })
+    }
+}
+
+/// Refuses a name that no token can have, because refusing or stopping it would have no effect.
+/// Roles may be given before their issuer is added.
+pub(super) fn check_name_of_token(
+    node: &Node,
+    field: &str,
+    name: &str,
+    refuses: bool,
+) -> Result<(), Problem> {
+    let of_token = name.trim_start_matches(PATTERN).strip_prefix(TOKEN_CALLER);
+    let Some(named) = of_token.and_then(|name| name.split(':').next()) else {
+        return Ok(());
+    };
+    let mut issuers = node.config.tls.iter().flat_map(|tls| &tls.issuers);
+    let lower = name.to_ascii_lowercase();
+    let why = match issuers.find(|one| one.name == named) {
+        None if refuses => format!("names the issuer {named:?}, which the leader lacks in tls.issuers"),
+        Some(issuer) if issuer.names_by_email() && name != lower => {
+            format!("must have addresses in lower case, as in {lower:?}")
+        }
+        _ => return Ok(()),
+    };
+    Err(Problem::invalid(vec![FieldViolation::new(field, why)]))
+}
+
+/// The rules after a change, unless it could lock out the last operator.
+fn changed(
+    node: &Node,
+    rules: &AccessRules,
+    change: &AccessChange,
+    caller: &Caller,
+) -> Result<AccessRules, Problem> {
+    let name = caller.as_str();
+    if !is_certified(node, caller) && *change != AccessChange::RemoveAll {
+        let why = "roles belong to the names in client certificates, but this caller has shown none; use a connection \
+                   with a certificate, to nodes with tls.ca";
+        return Err(Problem::new(Reason::OperatorNeeded, why).fact("caller", name));
+    }
+    if let AccessChange::Set(new, _) = change {
+        let mut given = new.iter().filter(|(_, roles)| !roles.is_empty());
+        given.try_for_each(|(name, roles)| {
+            check_name_of_token(node, "rules", name, roles.contains(&Role::None))
+        })?;
+    }
+    rules.changed(change, name).map_err(|refusal| match refusal {
+        AccessRefusal::CallerNoOperator => {
+            let why = format!(
+                "{name:?} must still be an operator afterwards, so that a mistake cannot lock out the last one. Give it \
+                 this role in the same change; to take it away, use the certificate of another operator"
+            );
+            Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
+        }
+        AccessRefusal::NoOperatorWithCertificate => {
+            let why = "a caller with a token must leave an operator with a certificate, because an issuer can be lost";
+            Problem::new(Reason::OperatorNeeded, why).fact("caller", name)
+        }
+        AccessRefusal::TooMany { actual } => {
+            let why = format!("there would be {actual} rules; at most {ACCESS_RULES_MAX} are allowed");
+            Problem::new(Reason::LimitExceeded, why.clone())
+                .violation("rules", why)
+                .fact("what", "rules")
+                .fact("limit", ACCESS_RULES_MAX)
+                .fact("actual", actual)
+        }
+    })
+}

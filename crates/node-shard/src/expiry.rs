@@ -1,0 +1,57 @@
+//! Expiry in reads while the log clock stands still, as it does without a quorum.
+//!
+//! A stale read also goes by this node's clock. A linearizable read must not, because another node
+//! could return the same item afterwards. If its answer has something that is overdue, it waits for
+//! the log clock and reads again. Other reads do not wait.
+
+use std::time::Duration;
+
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
+use holdfast_node_base::failure::Failure;
+use holdfast_types::Millis;
+
+use crate::rows::FreshRows;
+
+/// A read begins again after this long, because it may be this node's clock that was wrong.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+impl FreshRows<'_> {
+    /// The time that decides what has expired. An answer must also pass [`Self::may_serve`].
+    pub fn expiry_clock(&self) -> Result<Millis, Failure> {
+        let log_clock = self.log_clock()?;
+        Ok(if self.is_stale {
+            log_clock.max(self.overdue_until())
+        } else {
+            log_clock
+        })
+    }
+
+    /// Whether an answer may be given whose first part expires at `end`. If not, this has waited
+    /// for the log clock, and the caller must read fresh rows: the log may have renewed that part.
+    pub async fn may_serve(&self, end: Option<Millis>) -> Result<bool, Failure> {
+        let Some(end) = end.filter(|end| !self.is_stale && *end <= self.overdue_until()) else {
+            return Ok(true);
+        };
+        reached!("reads.log-clock-waited-for");
+        self.count_draft(0)?;
+        let give_up = self.deadline.at_most(WAIT_MAX).at();
+        if self.shard.group.wait_log_clock(end, give_up).await.is_err() && self.deadline.passed() {
+            return Err(Failure::no_leader("no leader confirmed in time what has expired"));
+        }
+        Ok(false)
+    }
+
+    /// What ends at this time or before must no longer be served.
+    fn overdue_until(&self) -> Millis {
+        if planted!("expiry-by-stale-clock") {
+            return Millis(0);
+        }
+        let (node, steady) = (&self.shard.node, self.shard.time());
+        let now = match steady.is_witnessed {
+            true => steady.time,
+            false => node.clock_guard.estimate(node.clock.now()),
+        };
+        now.minus(EXPIRY_LATE_MS_MAX)
+    }
+}

@@ -1,0 +1,187 @@
+//! The keys that this node has opened with its root key.
+
+use std::sync::Arc;
+
+use holdfast_keys::{DataKey, Keyring, ReceiptKey, RootKeys};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_config::Config;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::keys::{Keys, RECEIPT_KEY, WrappedKey};
+use holdfast_wire::status::Reason;
+use parking_lot::Mutex;
+
+/// The open keys, and why others are not.
+pub struct OpenKeys {
+    pub ring: Arc<Keyring>,
+    root: Option<RootKeys>,
+    cluster_id: String,
+    /// A proposed receipt key has the same id as the one in use, so the ring cannot have both.
+    receipt_seeds: Mutex<Vec<DataKey>>,
+    state: Mutex<Opened>,
+}
+
+/// How far a node has come with the newest keys.
+#[derive(Debug, Clone, Default)]
+pub struct Opened {
+    /// It has opened all keys of this generation.
+    pub generation: u64,
+    /// Why it cannot open later ones.
+    pub problem: Option<String>,
+    /// Why it could not open them again after a restart.
+    failed_check: Option<String>,
+    /// Says that a token ends soon.
+    token_warning: Option<String>,
+}
+
+impl Opened {
+    /// The most urgent thing that an operator should know.
+    pub fn concern(self) -> Option<String> {
+        self.problem.or(self.failed_check).or(self.token_warning)
+    }
+}
+
+impl OpenKeys {
+    pub(crate) fn new(config: &Config) -> Self {
+        OpenKeys {
+            ring: Arc::default(),
+            root: config.root_keys(),
+            cluster_id: config.cluster.id.to_string(),
+            receipt_seeds: Mutex::default(),
+            state: Mutex::default(),
+        }
+    }
+
+    pub fn opened(&self) -> Opened {
+        self.state.lock().clone()
+    }
+
+    /// The source of the root key, or why there is none.
+    pub fn root(&self) -> Result<&RootKeys, String> {
+        let none = "this node has no [root_key] in its configuration";
+        self.root.as_ref().ok_or_else(|| none.to_owned())
+    }
+
+    /// Notes why the root key cannot be used for the first keys of a cluster.
+    pub fn note_problem(&self, problem: Option<String>) {
+        self.state.lock().problem = problem;
+    }
+
+    /// Notes that a token ends soon.
+    pub fn note_token_warning(&self, warning: Option<String>) {
+        self.state.lock().token_warning = warning;
+    }
+
+    /// Tries whether the root key still opens what this node has opened before.
+    pub async fn check(&self, stored: &Keys) {
+        if stored.generation == 0 || stored.generation != self.opened().generation {
+            return;
+        }
+        // The proposed keys include the present ones.
+        let newest = if stored.proposed.is_empty() {
+            &stored.keys
+        } else {
+            &stored.proposed
+        };
+        let failed = self.unwrap(newest).await.err();
+        self.state.lock().failed_check = failed.map(|why| {
+            format!(
+                "do not restart this node, because it has the keys only in its memory: {why}. If the root key is \
+                 lost, give all nodes a new one and run `holdfast key rotate --root-key-lost`"
+            )
+        });
+    }
+
+    /// Whether some stored secrets may be unreadable here.
+    pub fn is_locked(&self, stored: &Keys) -> bool {
+        stored
+            .keys
+            .iter()
+            .any(|key| self.ring.get(key.key_id()).is_none())
+    }
+
+    /// Opens the stored keys, unless that is done. The proposed ones are always opened, even if the
+    /// ring has them, to prove that this node could start with them.
+    pub async fn open(&self, stored: &Keys) {
+        if stored.giving_up {
+            let why =
+                "the secrets of the lost root key are being deleted; this node opens the new keys afterwards";
+            return self.note_problem(Some(why.to_owned()));
+        }
+        if stored.generation <= self.opened().generation {
+            return;
+        }
+        let mut opened = Ok(());
+        if stored.proposed.is_empty() || self.is_locked(stored) {
+            opened = self.unwrap(&stored.keys).await;
+        }
+        if !stored.proposed.is_empty() {
+            opened = self.unwrap(&stored.proposed).await;
+        }
+        let mut state = self.state.lock();
+        match &opened {
+            Ok(()) => (state.generation, state.failed_check) = (stored.generation, None),
+            Err(why) if state.problem.as_ref() != Some(why) => {
+                tracing::warn!(why, "this node cannot open the cluster's keys, and keeps trying")
+            }
+            Err(_) => {}
+        }
+        state.problem = opened.err();
+    }
+
+    /// Opens these keys with the root key.
+    pub async fn unwrap(&self, keys: &[WrappedKey]) -> Result<(), String> {
+        let needed = keys.last().map_or("", |key| &key.root_key);
+        let root = self
+            .root()
+            .map_err(|why| format!("{why}; it needs the root key {needed}"))?;
+        let wrapped: Vec<_> = keys.iter().map(WrappedKey::to_wrapped).collect();
+        let opened = root.unwrap(&wrapped).await.map_err(|error| error.to_string())?;
+        let mut seeds = self.receipt_seeds.lock();
+        for (stored, key) in keys.iter().zip(opened) {
+            if stored.key_id() == RECEIPT_KEY && !seeds.contains(&key) {
+                seeds.push(key.clone());
+            }
+            self.ring.insert(stored.key_id(), key);
+        }
+        Ok(())
+    }
+
+    /// The key that has this id among the stored ones.
+    pub fn get(&self, stored: &Keys, key_id: u8) -> Result<DataKey, Failure> {
+        if key_id == RECEIPT_KEY {
+            return Ok(self.stored_receipt_key(stored)?.seed().clone());
+        }
+        self.ring
+            .get(key_id)
+            .ok_or_else(|| refusal(&EngineError::Locked { key_id }))
+    }
+
+    /// The key with which this cluster signs receipts.
+    pub fn signer(&self, stored: &Keys) -> Result<ReceiptKey, Failure> {
+        Ok(self.stored_receipt_key(stored)?.for_cluster(&self.cluster_id))
+    }
+
+    /// Whether the stored receipt key is that of a cluster from which this one was restored.
+    pub fn is_inherited(&self, stored: &Keys) -> bool {
+        ReceiptKey::cluster_of(&stored.verifier_key).is_some_and(|maker| maker != self.cluster_id)
+    }
+
+    /// A random receipt key for this cluster.
+    pub fn new_receipt_key(&self) -> ReceiptKey {
+        ReceiptKey::new(&self.cluster_id, DataKey::random())
+    }
+
+    fn stored_receipt_key(&self, stored: &Keys) -> Result<ReceiptKey, Failure> {
+        let maker = ReceiptKey::cluster_of(&stored.verifier_key).unwrap_or_default();
+        let seeds = self.receipt_seeds.lock().clone();
+        let mut keys = seeds.into_iter().rev().map(|seed| ReceiptKey::new(maker, seed));
+        keys.find(|key| key.verifier_key() == stored.verifier_key)
+            .ok_or_else(|| refusal(&EngineError::Locked { key_id: RECEIPT_KEY }))
+    }
+}
+
+/// The failure of a call that needs a key which is not open. The row is not damaged.
+pub(super) fn refusal(error: &EngineError) -> Failure {
+    let why = format!("{error}; use another node, and see the alarm ROOT_KEY_UNAVAILABLE if this lasts");
+    Failure::new(Reason::NodeNotServing, why)
+}

@@ -1,0 +1,234 @@
+//! This node's replica of the shard, for reading, and the `node` that it belongs to.
+//!
+//! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
+//! `rules` find the two rows that every call needs: its realm, and who may do what. `keys`
+//! opens secrets, `time` tells the time, and `expiry` keeps expired items out of answers.
+//!
+//! Nothing here changes a row; that takes the `Writer` of `holdfast-node-write`.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
+
+pub mod collections;
+mod expiry;
+pub mod fence;
+pub mod founding;
+pub mod holds;
+pub(crate) mod keys;
+pub mod node;
+pub mod purged;
+pub mod reads;
+mod realm_cache;
+pub mod realms;
+pub mod rows;
+pub mod rules;
+mod time;
+
+use std::any::Any;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use holdfast_accounts::Versioned;
+use holdfast_consensus::{Group, Leadership};
+use holdfast_machine::{State, layout};
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::admission::{Permit, Work};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_storage::engine::{Engine, EngineError, Usage, View};
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{ConsistencyToken, Family, Feature, Placement, Realm, RealmNumber, ShardId};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use parking_lot::Mutex;
+
+use self::keys::OpenKeys;
+use self::realm_cache::RealmCache;
+use self::rules::AccessCache;
+use crate::node::{Node, turned_away};
+
+/// The only shard.
+pub const SHARD: ShardId = ShardId(0);
+
+/// The Raft group of the shard, its rows and their caches.
+pub struct Shard {
+    pub node: Arc<Node>,
+    pub group: Group,
+    pub engine: Arc<dyn Engine>,
+    pub realms: RealmCache,
+    pub access: AccessCache,
+    pub keys: OpenKeys,
+    pub fence: Mutex<fence::Sighting>,
+}
+
+impl Shard {
+    pub fn new(node: Arc<Node>, group: Group, engine: Arc<dyn Engine>) -> Self {
+        Shard {
+            keys: OpenKeys::new(&node.config),
+            node,
+            group,
+            engine,
+            realms: RealmCache::default(),
+            access: AccessCache::default(),
+            fence: Mutex::default(),
+        }
+    }
+
+    /// The leadership as far as this node knows. A leader is not ready while it does not trust its
+    /// state, because the others might skip what it evaluates on that state.
+    pub fn leadership(&self) -> Leadership {
+        let mut leadership = *self.group.leadership().borrow();
+        leadership.ready = leadership.ready && self.group.trusts_state();
+        leadership
+    }
+
+    /// The machine's own state in this view.
+    pub fn state_in(&self, view: &dyn View) -> Result<State, Failure> {
+        let stored = view.get(Family::Meta, &layout::state_key(SHARD));
+        match stored.map_err(|error| self.stop_on_unreadable_row(&error))? {
+            Some(stored) => State::decode(&stored).map_err(|error| self.stop_on_unreadable_row(&error)),
+            None => Ok(State::new(SHARD)),
+        }
+    }
+
+    /// Whether changes go through the sequencer. They do as soon as all members can read its log
+    /// entries: from the start, or once an upgrade from release 0.1.0 is final.
+    pub fn uses_sequencer(&self) -> bool {
+        self.has(Feature::Sequencer)
+    }
+
+    /// Whether the cluster's feature level has this feature, as far as this node has applied.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.group.state().has(feature)
+    }
+
+    /// Whether the last membership that this node knows includes it. A new node knows no membership
+    /// until the leader adds it.
+    pub fn is_member(&self) -> bool {
+        self.group.with_member(self.node.id(), |_| ()).is_some()
+    }
+
+    /// Admits a public call if the node is serving and has capacity for it.
+    pub fn admit(&self, work: Work, bytes: usize) -> Result<Permit, Failure> {
+        self.serving()?;
+        if planted!("memory-of-calls-kept") {
+            std::mem::forget(vec![1_u8; 256 * 1024]);
+        }
+        if planted!("calls-leave-tasks-behind") {
+            drop(tokio::spawn(std::future::pending::<()>()));
+        }
+        self.node.admission.admit(work, bytes).map_err(|_| {
+            Failure::new(
+                Reason::Overloaded,
+                "this node is already handling as many requests as it allows; back off and retry",
+            )
+        })
+    }
+
+    /// What ends every stream, if the node has failed or is a suspect.
+    pub fn silence(&self) -> Option<Failure> {
+        let suspected = || Some(self.suspicion()?.outcome(OutcomeView::Unknown).into());
+        self.node.failure().or_else(suspected)
+    }
+
+    /// The answer to every call about accounts while this node is a suspect, or belongs to the
+    /// later of two clusters with one id.
+    fn suspicion(&self) -> Option<Problem> {
+        if let Some(two) = self.founded_again() {
+            return Some(Problem::new(Reason::NodeNotServing, two.to_string()));
+        }
+        if !self.group.is_suspect() || planted!("suspect-serves") {
+            return None;
+        }
+        reached!("core.suspect-turns-away");
+        let why = "the state of this node differs from that of another, and no majority has judged yet; use another node";
+        Some(Problem::new(Reason::NodeNotServing, why))
+    }
+
+    /// The rows of a realm in a view, with its secrets.
+    pub fn rows(&self, view: Arc<dyn View>, realm: Arc<Versioned<Realm>>) -> RowView {
+        RowView::new(view, realm).opening(&self.keys.ring)
+    }
+
+    /// The result of a read from the applied state.
+    pub fn look<T>(&self, read: impl FnOnce(&dyn View) -> Result<T, EngineError>) -> Result<T, Failure> {
+        read(&*self.group.view()).map_err(|error| self.stop_on_unreadable_row(&error))
+    }
+
+    /// Whether this node lacks a key with which secrets are sealed.
+    pub fn is_locked(&self) -> bool {
+        self.look(schema::keys::read)
+            .is_ok_and(|stored| self.keys.is_locked(&stored.value))
+    }
+
+    /// Stops the node because a stored row cannot be read: the row is damaged, or a newer release
+    /// wrote it. Returns the failure for the caller. A missing key stops nothing, or one outage of
+    /// a key service would stop every node.
+    pub fn stop_on_unreadable_row(&self, error: &(impl Display + Any)) -> Failure {
+        if let Some(locked @ EngineError::Locked { .. }) = (error as &dyn Any).downcast_ref() {
+            reached!("keys.row-is-locked");
+            return keys::refusal(locked);
+        }
+        reached!("core.row-not-readable");
+        self.node
+            .fatal
+            .report(format!("a stored row cannot be read: {error}"));
+        Failure::new(
+            Reason::NodeNotServing,
+            "this node cannot read its state and is stopping",
+        )
+    }
+
+    /// Rejects clients once the node has stopped, and while it is a suspect. While the node starts,
+    /// calls are admitted, and those that need a leader wait for one. While it drains or is about
+    /// to stop, it has told its clients to leave, but still answers those that have not noticed.
+    pub(crate) fn serving(&self) -> Result<(), Failure> {
+        if self.node.lifecycle.phase() >= Phase::Stopped {
+            return Err(turned_away());
+        }
+        self.suspicion().map_or(Ok(()), |problem| Err(problem.into()))
+    }
+
+    /// The consistency token of an answer that reflects the log up to `index`.
+    pub fn token(&self, realm: RealmNumber, index: u64) -> bytes::Bytes {
+        let token = ConsistencyToken {
+            cluster: self.node.token_cluster(),
+            realm,
+            placement: Placement(0),
+            shard: SHARD,
+            epoch: self.group.state().epoch,
+            index,
+        };
+        token.encode()
+    }
+
+    /// The leader's client address, if a leader is known.
+    pub fn leader_client_address(&self) -> Option<String> {
+        let leader = self.leadership().leader?;
+        self.group
+            .with_member(leader, |addresses| addresses.client.clone())
+    }
+
+    /// The leader's admin address, if a leader is known.
+    pub fn leader_admin_address(&self) -> Option<String> {
+        let leader = self.leadership().leader?;
+        self.group
+            .with_member(leader, |addresses| addresses.admin.clone())
+    }
+
+    /// The failure of a node that is not the leader. It names the leader if one is known.
+    pub fn not_leader(&self) -> Failure {
+        let problem = Problem::new(Reason::NotLeader, "this node is not the leader of the shard");
+        match self.leader_client_address() {
+            Some(leader) => problem.fact("leader", leader).into(),
+            None => problem.into(),
+        }
+    }
+}
+
+/// The size of these families together, bytes.
+pub fn size_of(usage: &Usage, families: &[Family]) -> u64 {
+    let wanted = usage
+        .families
+        .iter()
+        .filter(|(family, _)| families.contains(family));
+    wanted.map(|(_, bytes)| bytes).sum()
+}

@@ -1,0 +1,135 @@
+//! What belongs to the process and its machine, whichever data it serves.
+
+use std::sync::Arc;
+
+use holdfast_consensus::FatalSink;
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::admission::Admission;
+use holdfast_node_base::budget::Budget;
+use holdfast_node_base::clock::ClockGuard;
+use holdfast_node_base::disk::DiskGuard;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::lifecycle::{Lifecycle, Phase, Tasks};
+use holdfast_node_base::steady_time::SteadyTime;
+use holdfast_node_config::Config;
+use holdfast_node_transport::Tls;
+use holdfast_node_transport::peers::Peers;
+use holdfast_types::{Clock, ClusterId, Millis, NodeId};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The settings of a node, its guards and its connections.
+pub struct Node {
+    pub config: Config,
+    pub clock: Arc<dyn Clock>,
+    pub clock_guard: ClockGuard,
+    pub steady_time: SteadyTime,
+    pub disk: DiskGuard,
+    pub admission: Admission,
+    pub budget: Arc<Budget>,
+    pub fatal: FatalSink,
+    pub lifecycle: Lifecycle,
+    pub tasks: Tasks,
+    pub peers: Peers,
+    pub tls: Option<Tls>,
+    /// Asks for the certificate files to be read again at once.
+    pub read_certificates: Notify,
+    pub started: Instant,
+    pub started_wall: Millis,
+}
+
+impl Node {
+    pub fn new(config: Config, clock: Arc<dyn Clock>, tls: Option<Tls>, fatal: FatalSink) -> Self {
+        let message_bytes_max = config.limits.max_message_bytes + 64 * 1024;
+        let tasks = Tasks::default();
+        Node {
+            budget: Arc::new(Budget::start(config.limits.worker_threads, tasks.clone())),
+            clock_guard: ClockGuard::new(config.limits.clock_offset_ms_max),
+            steady_time: SteadyTime::default(),
+            disk: DiskGuard::new(&config.disk),
+            admission: Admission::new(&config.limits),
+            fatal,
+            lifecycle: Lifecycle::default(),
+            tasks,
+            peers: Peers::new(
+                config.cluster_id(),
+                config.node.id,
+                tls.clone(),
+                message_bytes_max,
+            ),
+            tls,
+            read_certificates: Notify::new(),
+            started: Instant::now(),
+            started_wall: clock.now(),
+            clock,
+            config,
+        }
+    }
+
+    /// This node's id.
+    pub fn id(&self) -> NodeId {
+        self.config.node.id
+    }
+
+    /// The id of this node's cluster.
+    pub fn cluster_id(&self) -> ClusterId {
+        self.config.cluster_id()
+    }
+
+    /// Returns `result`, unless the node has failed: then no result can be trusted.
+    pub fn unless_failed<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+        match self.failure() {
+            Some(silence) => Err(silence),
+            None => result,
+        }
+    }
+
+    /// The answer to every call once the node has failed. `None` until then.
+    pub(crate) fn failure(&self) -> Option<Failure> {
+        if !self.fatal.has_failed() || planted!("doors-left-open-after-failure") {
+            return None;
+        }
+        reached!("core.silent-after-failure");
+        let why = "this node has failed and is shutting down. The outcome of this call is unknown; retry on another node";
+        let silence = Problem::new(Reason::NodeNotServing, why).outcome(OutcomeView::Unknown);
+        Some(silence.into())
+    }
+
+    /// Rejects requests that add data while this node's disk is nearly full, or the disks of too
+    /// many other members are.
+    pub fn room_to_grow(&self) -> Result<(), Failure> {
+        if self.disk.nearly_full() || self.disk.quorum_nearly_full() {
+            reached!("disk.growth-refused");
+            return Err(Failure::new(
+                Reason::DiskFull,
+                "the disk of the leader, or of too many other nodes, is nearly full: new accounts and new items are refused until \
+                 there is space again; reads, updates and deletes still work",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Rejects forwarded requests once this node is stopping, so that the sender waits for the next
+    /// leader. A draining node accepts them: if it leads although it has handed over, there may be
+    /// no other node that can.
+    pub fn leading_on(&self) -> Result<(), Failure> {
+        if self.lifecycle.phase() >= Phase::Stopping {
+            return Err(turned_away());
+        }
+        Ok(())
+    }
+
+    /// The start of the cluster id, which marks this cluster's tokens.
+    pub fn token_cluster(&self) -> [u8; 8] {
+        let mut cluster = [0; 8];
+        cluster.copy_from_slice(&self.cluster_id().0.as_bytes()[..8]);
+        cluster
+    }
+}
+
+/// The failure of a call that arrives while the node stops.
+pub(crate) fn turned_away() -> Failure {
+    reached!("core.turned-away");
+    Failure::new(Reason::NodeNotServing, "this node is stopping; use another node")
+}

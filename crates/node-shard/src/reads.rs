@@ -1,0 +1,201 @@
+//! Reads: how fresh a view must be, and how it gets there. Any node serves them.
+//!
+//! - *Linearizable*: one ReadIndex round confirms the leader and its index for all readers waiting
+//!   at the time. Then this node applies the log up to that index.
+//!   The reads of a batch have passed that barrier [together](after_barrier).
+//! - *Stale within a bound*: served immediately if this node has heard from a quorum recently
+//!   enough. Otherwise it asks for a ReadIndex round, and refuses the read only if that fails.
+//! - *At least a token*: waits until this node has applied the log up to the token's index.
+//!
+//! A damaged replica skips entries, and so lacks writes although it has applied the log. So reads
+//! also wait while the state is in doubt, until another member has confirmed it.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_consensus::BarrierError;
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::stages::{self, Stage};
+use holdfast_storage::engine::View;
+use holdfast_types::{ConsistencyToken, FieldViolation, Rejection};
+use holdfast_wire::convert::reads::{AT_LEAST_FIELD, Freshness, ReadMode};
+use holdfast_wire::status::Reason;
+
+use crate::{SHARD, Shard};
+
+/// How long a barrier is retried while there is no leader. Longer than two elections.
+const PATIENCE: Duration = Duration::from_secs(8);
+/// The pause between two attempts. A change of leadership ends it early.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long a read waits until another member confirms the state. That takes one comparison.
+const CONFIRMATION: Duration = Duration::from_secs(2);
+
+/// Why a read has failed whose barrier took too long.
+pub const UNCONFIRMED: &str = "no leader confirmed the read in time";
+
+/// Number of records after which other tasks get a chance to run.
+pub const ROWS_PER_TURN: usize = 256;
+
+/// How a read barrier has ended.
+pub type Passed = Result<(), Failure>;
+
+tokio::task_local! {
+    static PASSED: Cell<Option<Passed>>;
+}
+
+/// Runs a read for which a barrier has begun since the read arrived. Its first view needs no other
+/// one. A later view does, because the read then wants newer rows.
+pub fn after_barrier<F: Future>(passed: Option<Passed>, read: F) -> impl Future<Output = F::Output> {
+    PASSED.scope(Cell::new(passed), read)
+}
+
+/// A view that is fresh enough.
+pub struct FreshView {
+    /// The rows.
+    pub view: Arc<dyn View>,
+    /// The index of the last log entry that the view reflects.
+    pub index: u64,
+}
+
+/// Waits until this node's state is as fresh as required, and returns a view of it.
+pub async fn fresh_view(
+    shard: &Shard,
+    freshness: &Freshness,
+    deadline: Deadline,
+) -> Result<FreshView, Failure> {
+    if let Some(token) = &freshness.at_least {
+        // Rare steps are boxed, because every read copies this future several times.
+        Box::pin(reach(shard, token, deadline)).await?;
+    }
+    match freshness.mode {
+        ReadMode::Linearizable => match PASSED.try_with(Cell::take) {
+            Ok(Some(passed)) => passed?,
+            _ => Box::pin(read_barrier(shard, deadline)).await?,
+        },
+        ReadMode::Stale(None) => {}
+        ReadMode::Stale(Some(bound)) => within(shard, bound, deadline).await?,
+    }
+    if matches!(freshness.mode, ReadMode::Stale(_)) {
+        // Before the view is taken, because the state only gets newer.
+        let share = if planted!("staleness-understated") { 10 } else { 1 };
+        stages::note_staleness(shard.group.staleness().map(|age| age / share));
+    }
+    stages::enter(Stage::Read);
+    let (view, index) = shard
+        .group
+        .view_at()
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    // A read that accepts any age must also work on a node that reaches no other.
+    let accepts_any = freshness.at_least.is_none() && matches!(freshness.mode, ReadMode::Stale(None));
+    if !accepts_any || (!shard.group.is_state_confirmed() && shard.group.confirmed_leader().is_some()) {
+        confirmed(shard, deadline).await?;
+    }
+    shard.serving()?;
+    Ok(FreshView { view, index })
+}
+
+/// Waits until another member has confirmed the state that this node has now. Usually one has.
+pub async fn confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
+    if shard.group.is_state_confirmed() {
+        return shard.serving();
+    }
+    let give_up = deadline.at_most(CONFIRMATION);
+    let waited = Box::pin(shard.group.wait_state_confirmed(give_up.at())).await;
+    shard.serving()?;
+    waited.map_err(|_| {
+        let why = "no other node has confirmed the state of this node yet; use another node";
+        Failure::new(Reason::NodeNotServing, why)
+    })
+}
+
+/// Passes a read barrier, and retries during an election.
+pub async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
+    let give_up = deadline.at_most(PATIENCE);
+    let mut leadership = shard.group.leadership();
+    if planted!("barrier-skipped") && leadership.borrow().ready {
+        return Ok(());
+    }
+    stages::enter(Stage::Confirm);
+    loop {
+        leadership.mark_unchanged();
+        let why = match shard.group.read_barrier(give_up.at()).await {
+            Ok(_) => return confirmed(shard, deadline).await,
+            Err(BarrierError::Stopped) => {
+                return Err(Failure::new(
+                    Reason::NodeNotServing,
+                    "this node is stopping; use another node",
+                ));
+            }
+            Err(BarrierError::Timeout) => {
+                return Err(Failure::no_leader(UNCONFIRMED));
+            }
+            Err(error @ BarrierError::NoLeader { .. }) => error,
+        };
+        shard.serving()?;
+        if !shard.is_member() {
+            reached!("reads.not-a-member");
+            return Err(Failure::not_a_member());
+        }
+        if give_up.left() < PAUSE {
+            reached!("reads.no-leader-in-time");
+            return Err(Failure::no_leader(why));
+        }
+        tokio::select! {
+            biased;
+            _ = leadership.changed() => {}
+            () = tokio::time::sleep(PAUSE) => {}
+        }
+    }
+}
+
+async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<(), Failure> {
+    let fresh = |shard: &Shard| shard.group.staleness().is_some_and(|age| age <= bound);
+    if fresh(shard) || (planted!("replica-ignores-the-bound") && shard.node.config.node.read_replica) {
+        return Ok(());
+    }
+    // A read replica can be cut off for hours, and no login should wait for its deadline then.
+    let is_cut_off = shard.node.config.node.read_replica
+        && shard.group.staleness().is_some()
+        && shard.group.confirmed_leader().is_none();
+    if !is_cut_off && Box::pin(read_barrier(shard, deadline)).await.is_ok() {
+        reached!("reads.stale-needed-a-barrier");
+        return Ok(());
+    }
+    reached!("reads.too-stale");
+    let age = match shard.group.staleness() {
+        Some(age) => format!("its state may be {} ms old", age.as_millis()),
+        None => "it has not heard from a quorum since it started".to_owned(),
+    };
+    Err(Failure::new(
+        Reason::TooStale,
+        format!("this node is further behind than the read allows: {age}"),
+    ))
+}
+
+async fn reach(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
+    stages::enter(Stage::Token);
+    if token.cluster != shard.node.token_cluster() || token.shard != SHARD {
+        let violation = FieldViolation::new(AT_LEAST_FIELD, "is a token of another cluster");
+        return Err(Rejection::Invalid(vec![violation]).into());
+    }
+    if planted!("replica-ignores-the-token") && shard.node.config.node.read_replica {
+        return Ok(());
+    }
+    if shard.group.applied_index() < token.index {
+        reached!("reads.token-waited-for");
+    }
+    shard
+        .group
+        .wait_applied(token.index, deadline.at())
+        .await
+        .map_err(|_| {
+            reached!("reads.token-not-reached");
+            Failure::new(
+                Reason::TokenNotReached,
+                "this node has not yet applied the log as far as the consistency token requires",
+            )
+        })
+}

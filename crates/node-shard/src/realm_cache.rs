@@ -1,0 +1,123 @@
+//! Caches realms, because every call needs one. A row is read once per view, and decoded again only
+//! if it has changed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+
+use holdfast_accounts::Versioned;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_types::{Realm, RealmId, RealmNumber};
+use parking_lot::{Mutex, MutexGuard};
+
+/// The realms that this node has read.
+#[derive(Default)]
+pub struct RealmCache {
+    read: Mutex<BTreeMap<RealmNumber, LastRead>>,
+    /// The number that each name had last. After a purge, another realm can have the name.
+    numbers: Mutex<BTreeMap<RealmId, RealmNumber>>,
+    /// All realms of a view, and the number of its newest one.
+    all: Mutex<Option<(RealmNumber, BTreeMap<RealmId, RealmNumber>)>>,
+}
+
+struct LastRead {
+    realm: Arc<Versioned<Realm>>,
+    /// Set once the realm is known to have had an account.
+    inhabited: Arc<AtomicBool>,
+    /// The view that the realm was read from, which is recognised by its address. While this
+    /// reference exists, no other view can have the same address.
+    view: Weak<dyn View>,
+}
+
+impl RealmCache {
+    /// The realm in this view.
+    pub fn read(
+        &self,
+        view: &Arc<dyn View>,
+        number: RealmNumber,
+    ) -> Result<Option<Arc<Versioned<Realm>>>, EngineError> {
+        let known = match self.lock().get(&number) {
+            Some(last) if std::ptr::addr_eq(last.view.as_ptr(), Arc::as_ptr(view)) => {
+                return Ok(Some(last.realm.clone()));
+            }
+            last => last.map(|last| last.realm.clone()),
+        };
+        let found = schema::realm::read_again(&**view, number, known.as_ref())?;
+        if let (Some(gone), None) = (&known, &found) {
+            self.forget(&gone.value);
+        }
+        if let Some(realm) = &found {
+            if known.is_none() {
+                self.numbers.lock().insert(realm.value.id.clone(), number);
+            }
+            let mut known = self.lock();
+            let inhabited = known.get(&number).map(|last| last.inhabited.clone());
+            let last = LastRead {
+                realm: realm.clone(),
+                inhabited: inhabited.unwrap_or_default(),
+                view: Arc::downgrade(view),
+            };
+            known.insert(number, last);
+        }
+        Ok(found)
+    }
+
+    /// The flag that is set once the realm is known to have had an account.
+    pub fn inhabited(&self, number: RealmNumber) -> Arc<AtomicBool> {
+        let known = self.lock();
+        known
+            .get(&number)
+            .map(|last| last.inhabited.clone())
+            .unwrap_or_default()
+    }
+
+    /// The number of the realm with this name, if it was read before.
+    pub(crate) fn number(&self, name: &RealmId) -> Option<RealmNumber> {
+        self.numbers.lock().get(name).copied()
+    }
+
+    /// Looks for a name among all realms. They are read again only after one was created, so that
+    /// a call with an unknown name is cheap. The realm that is found may be purged by now.
+    pub(crate) fn search(
+        &self,
+        view: &Arc<dyn View>,
+        name: &RealmId,
+    ) -> Result<Option<RealmNumber>, EngineError> {
+        let (last, _) = schema::realm::last_number(&**view)?;
+        if let Some((_, all)) = self
+            .all
+            .lock()
+            .as_ref()
+            .filter(|(then, all)| *then == last && !all.is_empty())
+        {
+            return Ok(all.get(name).copied());
+        }
+        // The cache does not grow with the realms that come and go.
+        self.forget_purged(view)?;
+        let all =
+            schema::realm::all(&**view).map(|realm| realm.map(|realm| (realm.value.id, realm.value.number)));
+        let all: BTreeMap<RealmId, RealmNumber> = all.collect::<Result<_, _>>()?;
+        let found = all.get(name).copied();
+        *self.all.lock() = Some((last, all));
+        Ok(found)
+    }
+
+    /// Drops a realm that was purged, with its keys.
+    fn forget(&self, realm: &Realm) {
+        self.lock().remove(&realm.number);
+        self.numbers.lock().retain(|_, number| *number != realm.number);
+    }
+
+    /// Drops all realms that this view no longer has.
+    fn forget_purged(&self, view: &Arc<dyn View>) -> Result<(), EngineError> {
+        let numbers: Vec<RealmNumber> = self.lock().keys().copied().collect();
+        numbers
+            .into_iter()
+            .try_for_each(|number| self.read(view, number).map(drop))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RealmNumber, LastRead>> {
+        self.read.lock()
+    }
+}

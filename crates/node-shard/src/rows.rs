@@ -1,0 +1,178 @@
+//! The rows of one realm, for the calls that read them.
+//!
+//! A call that finds its rows in memory is answered at once. Otherwise the rows are fetched on
+//! other threads, many at a time ([`holdfast_storage::reading`]). Before a call waits for
+//! anything, what it has read so far counts as a [`Draft`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use holdfast_accounts::Versioned;
+use holdfast_node_base::admission::Draft;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::reading::{self, Likely, Reading};
+use holdfast_storage::schema::RowView;
+use holdfast_storage::schema::account::Detail;
+use holdfast_types::{Millis, Realm, RealmId};
+use holdfast_wire::convert::read_mask::ReadMask;
+use holdfast_wire::convert::reads::{Freshness, ReadMode};
+use holdfast_wire::status::{OutcomeView, Problem};
+use parking_lot::Mutex;
+
+use crate::reads::{FreshView, fresh_view};
+use crate::{Shard, realms};
+
+/// No answer keeps more than this of the rows that were read for it.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+
+/// A realm's rows, as fresh as a call requires.
+pub struct FreshRows<'s> {
+    pub(super) shard: &'s Shard,
+    pub(super) deadline: Deadline,
+    /// Whether the call accepts old rows.
+    pub(super) is_stale: bool,
+    realm: Arc<Versioned<Realm>>,
+    /// For scans.
+    pub view: Arc<dyn View>,
+    /// The index of the last log entry that the rows reflect.
+    pub index: u64,
+    /// How much of each account is decoded.
+    detail: Detail,
+    /// How much of the rows the call may have kept, bytes.
+    kept: AtomicUsize,
+    draft: Mutex<Draft>,
+}
+
+/// Waits until this node's state is as fresh as required, and finds the realm in it.
+pub async fn fresh_rows<'s>(
+    shard: &'s Shard,
+    realm: &RealmId,
+    freshness: &Freshness,
+    deadline: Deadline,
+) -> Result<FreshRows<'s>, Failure> {
+    let FreshView { view, index } = fresh_view(shard, freshness, deadline).await?;
+    Ok(FreshRows {
+        shard,
+        deadline,
+        is_stale: matches!(freshness.mode, ReadMode::Stale(_)),
+        realm: realms::by_name(shard, &view, realm)?,
+        view,
+        index,
+        detail: Detail::Whole,
+        kept: AtomicUsize::new(0),
+        draft: Mutex::default(),
+    })
+}
+
+impl FreshRows<'_> {
+    /// The same rows, for an answer whose accounts have this mask. `None`: it has no accounts.
+    /// Their attributes are decoded only if the answer needs them.
+    pub fn for_mask(self, mask: Option<&ReadMask>) -> Self {
+        let detail = match mask.is_some_and(ReadMask::selects_attributes) {
+            true => Detail::Whole,
+            false => Detail::WithoutAttributes,
+        };
+        FreshRows { detail, ..self }
+    }
+
+    pub fn realm(&self) -> &Realm {
+        &self.realm.value
+    }
+
+    /// The consistency token of an answer from these rows.
+    pub fn token(&self) -> Bytes {
+        self.shard.token(self.realm().number, self.index)
+    }
+
+    /// The log clock of these rows.
+    pub fn log_clock(&self) -> Result<Millis, Failure> {
+        Ok(self.shard.state_in(&*self.view)?.stamp.millis())
+    }
+
+    /// The rows of this realm in a view.
+    pub fn rows_in(&self, view: Arc<dyn View>) -> RowView {
+        self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
+    }
+
+    /// The result of `read`. It may be called more than once, and may find rows missing that exist,
+    /// so it must have no effects.
+    pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
+        self.read_expecting(Likely::Present, read).await
+    }
+
+    /// Like [`Self::read`]. With [`Likely::Absent`], rows of one family are fetched together.
+    pub async fn read_expecting<T>(
+        &self,
+        likely: Likely,
+        read: impl Fn(&RowView) -> Result<T, EngineError>,
+    ) -> Result<T, Failure> {
+        let mut readings = [Reading::new(likely)];
+        self.complete(&mut readings, |_, rows| read(rows)).await?;
+        self.result(&mut readings[0])
+    }
+
+    /// The result of [`read`](Self::read) for each item. Callers pass up to [`reading::TOGETHER`]
+    /// items at a time, because each result may have a MiB.
+    pub async fn read_each<I, T>(
+        &self,
+        items: &[I],
+        read: impl Fn(&RowView, &I) -> Result<T, EngineError>,
+    ) -> Result<Vec<T>, Failure> {
+        let mut readings: Vec<_> = items.iter().map(|_| Reading::new(Likely::Present)).collect();
+        self.complete(&mut readings, |at, rows| read(rows, &items[at]))
+            .await?;
+        readings.iter_mut().map(|reading| self.result(reading)).collect()
+    }
+
+    /// Lets other tasks run during a scan whose answer has `bytes` so far.
+    ///
+    /// # Errors
+    /// If there is no memory to keep these bytes until then.
+    pub async fn pause(&self, bytes: usize) -> Result<(), Failure> {
+        self.kept.store(bytes, Ordering::Relaxed);
+        self.count_draft(0)?;
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    /// Counts what the call has kept, and `more` bytes, because it is about to wait.
+    pub(super) fn count_draft(&self, more: usize) -> Result<(), Failure> {
+        let bytes = self.kept.load(Ordering::Relaxed).min(KEPT_BYTES_MAX) + more;
+        self.shard.node.admission.grow(&mut self.draft.lock(), bytes)
+    }
+
+    async fn complete<T>(
+        &self,
+        readings: &mut [Reading<T>],
+        read: impl Fn(usize, &RowView) -> T,
+    ) -> Result<(), Failure> {
+        let read = |at, view| read(at, &self.rows_in(view));
+        let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
+        for (at, reading) in readings.iter_mut().enumerate() {
+            reading.compute(&self.view, |rows| read(at, rows));
+        }
+        let missing = readings.iter().filter(|reading| reading.has_guesses()).count();
+        if missing > 0 {
+            self.count_draft(bytes(readings))?;
+            let completed = async {
+                let _permit = self.shard.node.admission.wait_to_fetch(missing).await;
+                reading::fetch(&*self.view, readings).await?;
+                reading::complete(&self.view, readings, read).await
+            };
+            // Boxed, because every read copies this future several times.
+            let completed = Box::pin(tokio::time::timeout(self.deadline.left(), completed)).await;
+            let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
+            completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
+        }
+        self.kept.fetch_add(bytes(readings), Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn result<T>(&self, reading: &mut Reading<Result<T, EngineError>>) -> Result<T, Failure> {
+        let result = reading.take().expect("the reading is complete");
+        result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
+    }
+}

@@ -1,0 +1,80 @@
+//! The cluster's time, and how much of it is certain.
+
+use holdfast_markers::planted;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::steady_time::Reading;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema;
+use holdfast_types::{ClockDoubt, Millis, Stamp};
+
+use super::Shard;
+
+impl Shard {
+    /// The steady time if the log clock shows `log`.
+    pub fn time_after(&self, log: Stamp) -> Reading {
+        let now = self.node.clock.now();
+        let is_believed = self.node.clock_guard.may_stamp(now, log.millis());
+        self.node.steady_time.read(is_believed.then_some(now), log)
+    }
+
+    /// The steady time.
+    pub fn time(&self) -> Reading {
+        self.time_after(self.group.state().stamp)
+    }
+
+    /// The time for evaluating and stamping, and for the ages of what was stamped.
+    pub fn wall(&self) -> Millis {
+        self.time().time
+    }
+
+    /// Why this node may not stamp. `None`: it may.
+    pub fn clock_fault(&self) -> Option<String> {
+        let log_clock = self.group.state().stamp.millis();
+        self.node.clock_guard.fault(self.node.clock.now(), log_clock)
+    }
+
+    /// This node's clock, if a quorum agrees with it.
+    pub fn agreed_clock(&self) -> Option<Millis> {
+        let (guard, now) = (&self.node.clock_guard, self.node.clock.now());
+        (guard.confirmed() && guard.may_stamp(now, Millis(0))).then_some(now)
+    }
+
+    /// Moves the steady time on, after a comparison of the clocks.
+    pub fn advance_time(&self) {
+        let (wall, log) = (self.agreed_clock(), self.group.state().stamp);
+        // A restore confirms the time. It founds a cluster, however old the state is.
+        if let Some(founding) = self.group.founding().filter(|one| Some(one.time) <= wall) {
+            let founded = Stamp::in_era(log.era(), founding.time);
+            self.node.steady_time.learn(founded, false, log);
+        }
+        self.node.steady_time.advance(wall, log);
+    }
+
+    /// The unconfirmed leaps of the log clock that a view records, milliseconds.
+    pub fn unconfirmed_ms(&self, view: &dyn View) -> Result<u64, Failure> {
+        let record = schema::clock::read(view).map_err(|error| self.stop_on_unreadable_row(&error))?;
+        Ok(record.value.unconfirmed_ms)
+    }
+
+    /// The steady time after the stamp `log`, and the doubt about it if `unconfirmed_ms` are
+    /// recorded.
+    pub fn doubt(&self, log: Stamp, unconfirmed_ms: u64) -> (Millis, ClockDoubt) {
+        let reading = self.time_after(log);
+        let doubt = ClockDoubt {
+            unconfirmed_ms: match planted!("unconfirmed-time-destroys") {
+                true => 0,
+                false => unconfirmed_ms.max(reading.lead_ms()),
+            },
+            ignored_ms: reading.leap_ms(),
+            era: log.era(),
+        };
+        (reading.time, doubt)
+    }
+
+    /// The time that has certainly passed in a view. It decides all that cannot be undone.
+    pub fn sure_time(&self, view: &dyn View) -> Result<Millis, Failure> {
+        let log = self.state_in(view)?.stamp;
+        let (_, doubt) = self.doubt(log, self.unconfirmed_ms(view)?);
+        Ok(log.millis().minus(doubt.unconfirmed_ms))
+    }
+}

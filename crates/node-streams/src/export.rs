@@ -1,0 +1,230 @@
+//! ExportAccounts: one frozen view, streamed.
+//!
+//! The header has the view's position in the change log and the realm's rules. Batches follow as
+//! fast as the caller reads them. A batch is sent every few seconds even if nothing matches the
+//! caller's filter. Otherwise the caller could not distinguish a long search from a node that
+//! hangs. An open view keeps compaction from removing old rows, so the node ends an export that the
+//! caller does not read.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use holdfast_accounts::Versioned;
+use holdfast_api::methods;
+use holdfast_markers::crash_point;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::budget::Priority;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::access;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::reads::{FreshView, ROWS_PER_TURN, fresh_view};
+use holdfast_node_shard::{SHARD, realms};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_types::{AccountId, Realm};
+use holdfast_wire::convert::reads::ExportAccounts;
+use holdfast_wire::convert::{accounts as messages, realms as realm_messages};
+use holdfast_wire::status::{OutcomeView, Problem};
+use holdfast_wire::v1;
+use holdfast_wire::v1::export_accounts_response::Payload;
+use prost::Message;
+use tokio::time::Instant;
+use tonic::Status;
+use tracing::Instrument;
+
+use super::outbox::Outbox;
+use super::secrets::Secrets;
+use crate::Streams;
+
+/// The stream of answers.
+pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportAccountsResponse, Status>> + Send>>;
+
+/// A batch is sent once it has this many bytes, or after [`BATCH`].
+const BATCH_BYTES: usize = 1024 * 1024;
+/// A batch is sent after this long, even if it is empty.
+const BATCH: Duration = Duration::from_secs(5);
+/// Maximum number of unread batches.
+const UNREAD_MAX: usize = 2;
+/// How long a caller may take to read one batch.
+const READER: Duration = Duration::from_secs(120);
+/// How long the view may take to become fresh.
+const BEGIN: Duration = Duration::from_secs(15);
+
+/// Begins an export.
+pub async fn start(
+    streams: &Arc<Streams>,
+    export: ExportAccounts,
+    call: &Call,
+    permit: Option<Permit>,
+) -> Result<Answers, Failure> {
+    let fresh = fresh_view(&streams.shard, &export.freshness, call.deadline.at_most(BEGIN)).await?;
+    let realm = realms::by_name(&streams.shard, &fresh.view, &export.realm)?;
+    let secrets = export
+        .include_secrets
+        .then(|| Secrets::open(&streams.shard, &realm, &call.caller))
+        .transpose()?;
+    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let answers = outbox.answers(streams.shard.clone());
+    let work = {
+        let (streams, call) = (streams.clone(), call.clone());
+        async move {
+            // `send_all` takes the view, so the view is closed before the last batches are read.
+            let export = Box::pin(send_all(&streams, fresh, realm, export, secrets, &call, &outbox));
+            let export =
+                access::while_allowed(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
+            let ended = outbox.filled(&streams.shard, export).await;
+            outbox.end(ended);
+            drop(permit);
+        }
+    };
+    streams.node.tasks.spawn(work.in_current_span());
+    Ok(Box::pin(answers))
+}
+
+async fn send_all(
+    streams: &Streams,
+    fresh: FreshView,
+    realm: Arc<Versioned<Realm>>,
+    export: ExportAccounts,
+    secrets: Option<Secrets>,
+    call: &Call,
+    outbox: &Outbox<v1::ExportAccountsResponse>,
+) -> Result<(), Failure> {
+    let position = v1::ShardPosition {
+        shard: SHARD.0,
+        epoch: streams.shard.group.state().epoch.0,
+        log_index: fresh.index,
+    };
+    let header = v1::ExportHeader {
+        positions: vec![position],
+        secrets: secrets.is_some(),
+        consistency_token: streams.shard.token(realm.value.number, fresh.index),
+        realm: Some(realm_messages::to_message(&realm.value)),
+    };
+    outbox.send(answer(Payload::Header(header))).await?;
+    crash_point!("export.begun").await;
+    let export = Arc::new(export);
+    let mut filling = Filling::begun(Instant::now());
+    loop {
+        let read = {
+            let (view, realm, export) = (fresh.view.clone(), realm.clone(), export.clone());
+            let secrets = secrets.clone();
+            move |filling: &mut Filling| filling.read(&view, &realm.value, &export, secrets.as_ref())
+        };
+        let (returned, has_more) = streams.node.budget.run(Priority::Lowest, filling, read).await;
+        filling = returned;
+        let has_more = has_more.map_err(|error| streams.shard.stop_on_unreadable_row(&error))?;
+        let now = Instant::now();
+        let is_last = !has_more && !filling.batch.accounts.is_empty();
+        if filling.is_due(now) || is_last {
+            secrets
+                .iter()
+                .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
+            Sight::of(&streams.shard, &call.caller, Some(&realm.value.id)).limit(&mut filling.batch.accounts);
+            outbox.send(answer(Payload::Batch(filling.take(now)))).await?;
+        }
+        if !has_more {
+            return Ok(());
+        }
+        if call.deadline.passed() {
+            return Err(Problem::deadline(OutcomeView::NotApplied).into());
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn answer(payload: Payload) -> v1::ExportAccountsResponse {
+    v1::ExportAccountsResponse {
+        payload: Some(payload),
+    }
+}
+
+/// The next batch.
+struct Filling {
+    batch: v1::ExportBatch,
+    bytes: usize,
+    since: Instant,
+    /// The last account that was read, for this batch or an earlier one.
+    last: Option<AccountId>,
+}
+
+impl Filling {
+    fn begun(now: Instant) -> Self {
+        Filling {
+            batch: v1::ExportBatch::default(),
+            bytes: 0,
+            since: now,
+            last: None,
+        }
+    }
+
+    /// Reads the next accounts, until the batch is full or other streams should have their turn.
+    /// Returns whether there may be more.
+    fn read(
+        &mut self,
+        view: &Arc<dyn View>,
+        realm: &Realm,
+        export: &ExportAccounts,
+        secrets: Option<&Secrets>,
+    ) -> Result<bool, EngineError> {
+        let mut rows = schema::account::accounts_after(&**view, realm, self.last.as_ref());
+        for _ in 0..ROWS_PER_TURN {
+            let Some(row) = rows.next().transpose()? else {
+                return Ok(false);
+            };
+            let account = row.value;
+            self.last = Some(account.id.clone());
+            if export.states.contains(&account.state()) {
+                if let Some(secrets) = secrets {
+                    let secrets = secrets.of(view, &account.id)?;
+                    self.bytes += secrets.encoded_len();
+                    self.batch.secrets.push(secrets);
+                }
+                self.add(export.mask.apply(messages::to_message(&realm.id, account)));
+            }
+            if self.bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    fn add(&mut self, account: v1::Account) {
+        self.bytes += account.encoded_len();
+        self.batch.accounts.push(account);
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        self.bytes >= BATCH_BYTES || now.duration_since(self.since) >= BATCH
+    }
+
+    fn take(&mut self, now: Instant) -> v1::ExportBatch {
+        self.bytes = 0;
+        self.since = now;
+        std::mem::take(&mut self.batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_sent_after_a_while_even_if_it_is_empty() {
+        let begun = Instant::now();
+        let mut filling = Filling::begun(begun);
+        assert!(!filling.is_due(begun));
+        assert!(filling.is_due(begun + BATCH));
+        assert!(filling.take(begun + BATCH).accounts.is_empty());
+        assert!(!filling.is_due(begun + BATCH), "the next one begins then");
+        let large = v1::Account {
+            display_name: "x".repeat(BATCH_BYTES),
+            ..v1::Account::default()
+        };
+        filling.add(large);
+        assert!(filling.is_due(begun + BATCH));
+    }
+}

@@ -1,0 +1,582 @@
+//! ImportAccounts: receives a stream of items and answers with a stream of results, in order.
+//!
+//! Any node can receive the stream. It sends the items to the leader, so an import continues after
+//! a change of leader. An item's request id is derived from the import's id, the item's index and a
+//! *birth time* (see [`progress`]). So a repeated item finds its own request record
+//! and has no second effect. If an attempt has no final result (no leader, overload, an unknown
+//! outcome), the node repeats it with the same request id ([`attempts`]). After a
+//! minute without a result the stream ends, and the caller resumes the import with another stream.
+//!
+//! Items take effect in the order of the stream. The node sends what waits as one *job*. A job has
+//! its turn once the one before it has all its results. If this node leads and its budget is wide,
+//! the jobs that wait are converted and evaluated in advance, each in a task of its own. So an
+//! import uses several cores, and waits for many disk reads at once. Otherwise the leader divides a
+//! job into small steps, with room for requests between them.
+//!
+//! Until an upgrade from release 0.1.0 is final, the node sends each item separately, and many are
+//! in progress at the same time. [`level1`] does that.
+//!
+//! The import's position is stored every second. Each answer carries the last stored position.
+//!
+//! The leader decides for each item whether its disk has space for it. The disk of the node that
+//! receives the stream does not matter.
+
+mod attempts;
+mod items;
+mod level1;
+mod progress;
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, Stream, StreamExt};
+use holdfast_api::methods;
+use holdfast_markers::sizes::IMPORT_JOB_ITEMS_MAX;
+use holdfast_markers::{crash_point, reached};
+use holdfast_node_base::admission::{Permit, Work};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::IMPORT_ITEMS_TOTAL;
+use holdfast_node_base::trace::TraceContext;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::{Calls, access, audit, router, telemetry};
+use holdfast_node_write::feature_level;
+use holdfast_node_write::level1::import_order::Order;
+use holdfast_types::{Feature, FieldViolation, Millis, Rejection};
+use holdfast_wire::convert::import;
+use holdfast_wire::internal::{ImportCheckpoint, ImportState, ImportSteps};
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use holdfast_wire::v1::import_accounts_request::Payload as Asked;
+use holdfast_wire::v1::import_accounts_response::Payload as Answer;
+use prost::Message;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+use tracing::Instrument;
+
+use self::attempts::{Attempts, Finished, ITEM, Turn};
+use super::outbox::Outbox;
+
+/// The stream of answers.
+pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ImportAccountsResponse, Status>> + Send>>;
+
+/// How long a caller may take to send the next item, or to read a result.
+const IDLE: Duration = Duration::from_secs(600);
+/// The position is stored after this many results, or after [`CHECKPOINT`].
+const CHECKPOINT_ITEMS: u64 = 1_000;
+/// The position is stored after this long, if it has changed.
+const CHECKPOINT: Duration = Duration::from_secs(1);
+/// How many indexes are reserved beyond the newest item. An item starts only once its index is
+/// reserved (see [`progress`]).
+const RESERVE: u64 = 20_000;
+/// Maximum number of items in one message.
+const BATCH_ITEMS_MAX: usize = 1_000;
+/// Maximum size of the items of a job. A larger item is sent alone.
+const TOGETHER_BYTES_MAX: usize = 512 * 1024;
+/// While other jobs are in progress, another one begins only with this many items, or if it is
+/// full. Each job waits for a commit of its own, so small ones would make an import slow.
+const TOGETHER_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
+/// An answer takes no more results once it has this many bytes. It stays well below 4 MiB, even if
+/// the last item was rejected for many reasons.
+const ANSWER_BYTES: usize = 1024 * 1024;
+/// An answer does not wait for more results once there are this many.
+const RESULTS_ENOUGH: usize = 100;
+/// Maximum number of unread answers.
+const UNREAD_MAX: usize = 64;
+/// The largest index of an item.
+const INDEX_MAX: u64 = 1 << 53;
+
+/// Begins an import. A task of its own handles the items, and reports errors on the stream of
+/// answers.
+pub async fn start(
+    calls: &Arc<Calls>,
+    request: Request<Streaming<v1::ImportAccountsRequest>>,
+) -> Result<Response<Answers>, Status> {
+    let method = &methods::IMPORT_ACCOUNTS;
+    calls.cluster.check(method, request.metadata())?;
+    let trace = TraceContext::of_call(request.metadata(), calls.sampling_ratio());
+    let calls = calls.clone();
+    let begin = async {
+        let call = Call::of(&calls, request.metadata(), request.extensions(), method, &trace)?;
+        let begun = audit::Begun::new(method, &call, Vec::new);
+        if let Err(refusal) = access::admit_for_now(&calls.shard, method.callers, &call).await {
+            begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
+            return Err(refusal);
+        }
+        let asked = request.into_inner();
+        let permit = calls.shard.admit(Work::Stream, 0)?;
+        let outbox = Outbox::new(UNREAD_MAX, IDLE);
+        let answers = outbox.answers(calls.shard.clone());
+        let deadline = call.deadline;
+        let work = {
+            let calls = calls.clone();
+            async move {
+                let has_begun = AtomicBool::new(false);
+                let import = Box::pin(Import::new(calls.clone(), call, &outbox, &has_begun).run(asked));
+                let ended = outbox.filled(&calls.shard, import).await;
+                // Items with credentials need a role of their own.
+                let error = ended.as_ref().err().map(Failure::reason);
+                begun.ended(&calls, error, deadline).await;
+                outbox.end(ended.map_err(|failure| {
+                    if has_begun.load(Ordering::Relaxed) {
+                        failure.after("items of this stream may have been imported")
+                    } else {
+                        failure
+                    }
+                }));
+                drop(permit);
+            }
+        };
+        calls.node.tasks.spawn(work.in_current_span());
+        Ok(Box::pin(answers) as Answers)
+    };
+    let mut answer = telemetry::observe(&calls, method, &trace, telemetry::Way::Direct, begin).await;
+    telemetry::add_metadata(&calls, method, &trace, &mut answer);
+    answer
+}
+
+type Step = BoxFuture<'static, Finished>;
+type Checkpoint = BoxFuture<'static, Result<ImportState, Failure>>;
+
+/// The items that can start next: their number and size, and whether they are sent together.
+#[derive(Debug, Clone, Copy, Default)]
+struct Next {
+    items: usize,
+    bytes: usize,
+    is_together: bool,
+}
+
+/// One import stream.
+struct Import<'o> {
+    calls: Arc<Calls>,
+    call: Call,
+    outbox: &'o Outbox<v1::ImportAccountsResponse>,
+    /// Set once an item has been started. From then on, a failure does not mean that nothing
+    /// happened.
+    has_begun: &'o AtomicBool,
+    options: v1::ImportOptions,
+    state: ImportState,
+    /// Items that have arrived but not started, and their size.
+    waiting: VecDeque<v1::ImportItem>,
+    waiting_bytes: usize,
+    /// Items in progress, in order.
+    steps: FuturesOrdered<Step>,
+    /// The number of these items.
+    in_progress: usize,
+    /// Which of them must not overtake each other, if they are sent separately.
+    order: Order,
+    /// The turn of the next job. `None` before the first job.
+    next_turn: Option<Turn>,
+    /// The index of the newest item that has arrived.
+    newest: u64,
+    /// Every item up to this index has its final result.
+    position: u64,
+    checkpoint: Option<Checkpoint>,
+    last_checkpoint: Instant,
+    /// No batch is read before this, because the last one has used up a share.
+    paused_until: Option<Instant>,
+    /// The items of that batch which the shares have not counted yet.
+    unpaid: usize,
+}
+
+impl<'o> Import<'o> {
+    fn new(
+        calls: Arc<Calls>,
+        call: Call,
+        outbox: &'o Outbox<v1::ImportAccountsResponse>,
+        has_begun: &'o AtomicBool,
+    ) -> Self {
+        Import {
+            calls,
+            call,
+            outbox,
+            has_begun,
+            options: v1::ImportOptions::default(),
+            state: ImportState::default(),
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            steps: FuturesOrdered::new(),
+            in_progress: 0,
+            order: Order::default(),
+            next_turn: None,
+            newest: 0,
+            position: 0,
+            checkpoint: None,
+            last_checkpoint: Instant::now(),
+            paused_until: None,
+            unpaid: 0,
+        }
+    }
+
+    /// Runs the import. It takes `self`, so the memory of items in progress is free when this
+    /// returns.
+    async fn run(mut self, mut asked: Streaming<v1::ImportAccountsRequest>) -> Result<(), Failure> {
+        self.options = match next(&mut asked).await? {
+            Some(Asked::Options(options)) => options,
+            _ => return Err(invalid("options", "must be the first message of the stream")),
+        };
+        self.call.realm = Some(import::options(self.options.clone())?.realm);
+        access::admit(&self.calls.shard, methods::IMPORT_ACCOUNTS.callers, &self.call).await?;
+        self.calls.rates.admit(&self.calls.shard, &self.call, 1)?;
+        self.state = self.store(0, RESERVE).await?;
+        self.position = self.state.resume_after_index;
+        if self.position > 0 {
+            reached!("import.resumed");
+        }
+        let header = v1::ImportHeader {
+            resume_after_index: self.position,
+            restore: self.options.restore,
+            credentials: true,
+            secrets: self.has(Feature::Moves),
+            edits: self.has(Feature::Undo),
+        };
+        self.answer(Answer::Header(header)).await?;
+
+        let calls = self.calls.clone();
+        let mut ended = false;
+        loop {
+            self.take_what_fits();
+            let unreserved = self.waiting.front().map(|item| item.index);
+            self.checkpoint_if_due(unreserved.filter(|index| *index > self.state.reserved_through_index));
+            let working = !self.steps.is_empty();
+            // Waits for memory only while this stream has no items in progress, because finished
+            // items free memory.
+            let starved = self.next_step().filter(|_| !working);
+            let room = !ended && self.paused_until.is_none() && self.has_room();
+            // Stores the position even if nothing else happens for a while.
+            let unstored = self.checkpoint.is_none() && self.position > self.state.resume_after_index;
+            if ended && !working && self.waiting.is_empty() {
+                return self.finish().await;
+            }
+            tokio::select! {
+                biased;
+                stored = stored(&mut self.checkpoint), if self.checkpoint.is_some() => {
+                    self.checkpoint = None;
+                    self.state = stored?;
+                }
+                Some(finished) = self.steps.next(), if working => self.report_results(finished, ended).await?,
+                permit = calls.node.admission.wait_for_room(starved.map_or(0, |next| next.bytes)), if starved.is_some() => {
+                    self.take(starved.unwrap_or_default(), permit);
+                }
+                message = next(&mut asked), if room => match message? {
+                    None => ended = true,
+                    Some(Asked::Batch(batch)) => self.in_order(batch)?,
+                    Some(Asked::Options(_)) => return Err(invalid("options", "must be sent once")),
+                },
+                () = tokio::time::sleep_until(self.paused_until.unwrap_or(self.last_checkpoint)), if self.paused_until.is_some() => {
+                    self.pay();
+                }
+                () = tokio::time::sleep(CHECKPOINT), if unstored => {}
+            }
+        }
+    }
+
+    fn in_order(&mut self, batch: v1::ImportBatch) -> Result<(), Failure> {
+        if !(1..=BATCH_ITEMS_MAX).contains(&batch.items.len()) {
+            let otherwise = format!("must be 1 to {BATCH_ITEMS_MAX}, are {}", batch.items.len());
+            return Err(invalid("batch.items", &otherwise));
+        }
+        for (at, item) in batch.items.iter().enumerate() {
+            let otherwise = if item.index <= self.newest {
+                "must count from 1 and rise within the stream"
+            } else if item.index > INDEX_MAX {
+                "must be at most 2^53, so that JSON can carry it"
+            } else {
+                self.newest = item.index;
+                continue;
+            };
+            return Err(invalid(&format!("batch.items[{at}].index"), otherwise));
+        }
+        // A leader of an earlier release would ignore these fields.
+        let edits = |item: &v1::ImportItem| !item.etag.is_empty() || !item.remove_attributes.is_empty();
+        if batch.items.iter().any(edits) && !self.has(Feature::Undo) {
+            return Err(feature_level::not_final());
+        }
+        self.unpaid = batch.items.len();
+        self.pay();
+        self.waiting_bytes += batch.items.iter().map(Message::encoded_len).sum::<usize>();
+        self.waiting.extend(batch.items);
+        Ok(())
+    }
+
+    /// Counts items against the shares, until the stream has to pause. A whole batch at once would
+    /// shut out the other calls of these shares for long.
+    fn pay(&mut self) {
+        self.paused_until = None;
+        while self.unpaid > 0 && self.paused_until.is_none() {
+            let items = self.unpaid.min(holdfast_api::BATCH_ITEMS_MAX);
+            self.unpaid -= items;
+            self.paused_until = self.calls.rates.charge(&self.calls.shard, &self.call, items);
+        }
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        feature_level::is_available(&self.calls.shard, feature)
+    }
+
+    /// Whether items are sent to the leader together.
+    fn is_together(&self) -> bool {
+        self.calls.shard.uses_sequencer()
+    }
+
+    /// Whether another message may be read.
+    fn has_room(&self) -> bool {
+        if self.is_together() {
+            // These items will be the next job.
+            return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < TOGETHER_BYTES_MAX;
+        }
+        self.waiting.is_empty() && self.window_left() > 0
+    }
+
+    /// How many more items may be in progress.
+    fn window_left(&self) -> usize {
+        let window = self.calls.node.config.limits.import_window;
+        let most = if self.is_together() {
+            window
+        } else {
+            level1::WINDOW_MAX
+        };
+        window.min(most).saturating_sub(self.in_progress)
+    }
+
+    /// The items that can start next, as soon as there is memory for them.
+    fn next_step(&self) -> Option<Next> {
+        let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
+        let first = self.waiting.front().filter(is_reserved)?;
+        if !self.is_together() {
+            return (self.window_left() > 0).then(|| Next {
+                items: 1,
+                bytes: first.encoded_len(),
+                is_together: false,
+            });
+        }
+        // Items that were sent separately, before an upgrade became final, have no turns.
+        if !self.steps.is_empty() && self.next_turn.is_none() {
+            return None;
+        }
+        let birth = birth_of(&self.state, first.index);
+        let items_max = IMPORT_JOB_ITEMS_MAX.min(self.window_left());
+        let mut next = Next::default();
+        for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
+            let bytes = next.bytes + item.encoded_len();
+            let fits = next.items == 0 || bytes <= TOGETHER_BYTES_MAX;
+            if !fits || birth_of(&self.state, item.index) != birth {
+                return Some(next);
+            }
+            next = Next {
+                items: next.items + 1,
+                bytes,
+                is_together: true,
+            };
+        }
+        (self.steps.is_empty() || next.items >= TOGETHER_ITEMS_MIN).then_some(next)
+    }
+
+    /// Starts items while there is memory for them.
+    fn take_what_fits(&mut self) {
+        while let Some(next) = self.next_step()
+            && let Some(permit) = self.calls.node.admission.room_now(next.bytes)
+        {
+            self.take(next, permit);
+        }
+    }
+
+    /// Starts the next items.
+    fn take(&mut self, next: Next, permit: Permit) {
+        let items: Vec<_> = self.waiting.drain(..next.items).collect();
+        self.waiting_bytes -= next.bytes;
+        self.in_progress += next.items;
+        let Some(index) = items.first().map(|item| item.index) else {
+            return;
+        };
+        self.has_begun.store(true, Ordering::Relaxed);
+        let birth_ms = birth_of(&self.state, index).0;
+        let attempts = Attempts {
+            calls: self.calls.clone(),
+            call: self.call.clone(),
+            permit: Arc::new(permit),
+            finished_through: self.state.resume_after_index,
+        };
+        if next.is_together {
+            let steps = ImportSteps {
+                options: Some(self.options.clone()),
+                birth_ms,
+                items,
+            };
+            let (pass_on, next_turn) = Turn::new();
+            let turn = self.next_turn.replace(next_turn);
+            // The task ends when its handle is dropped.
+            let (job, handle) = attempts.in_turn(steps, turn, pass_on).remote_handle();
+            self.calls.node.tasks.spawn(job.in_current_span());
+            self.steps.push_back(handle.boxed());
+        } else {
+            self.take_alone(attempts, birth_ms, items);
+        }
+    }
+
+    /// Reports the next results in order, and the results after them that are ready.
+    async fn report_results(&mut self, finished: Finished, ended: bool) -> Result<(), Failure> {
+        // The log commits changes in groups, so other items are complete, too. Their tasks run now,
+        // and one response can carry all the results.
+        tokio::task::yield_now().await;
+        let Finished {
+            mut results,
+            failure: mut failed,
+        } = finished;
+        while failed.is_none()
+            && results.len() < RESULTS_ENOUGH
+            && let Some(next) = self.steps.next().now_or_never().flatten()
+        {
+            results.extend(next.results);
+            failed = next.failure;
+        }
+        self.in_progress -= results.len();
+        for result in &results {
+            metrics::counter!(IMPORT_ITEMS_TOTAL, "action" => result.action().as_str_name()).increment(1);
+            // An item from below the stored position may be sent again. It does not move the
+            // position back.
+            self.position = self.position.max(result.index);
+        }
+        if ended && self.steps.is_empty() && self.waiting.is_empty() && failed.is_none() {
+            // The last result tells the caller that the final position is stored, so it is stored
+            // first.
+            self.finish().await?;
+        }
+        crash_point!("import.settled-not-reported").await;
+        // The results before a failure are reported first.
+        while !results.is_empty() {
+            let rest = results.split_off(how_many_fit(&results));
+            let batch = v1::ImportResultBatch { results };
+            self.answer(Answer::Batch(batch)).await?;
+            results = rest;
+        }
+        failed.map_or(Ok(()), Err)
+    }
+
+    async fn finish(&mut self) -> Result<(), Failure> {
+        if let Some(checkpoint) = self.checkpoint.take() {
+            self.state = checkpoint.await?;
+        }
+        if self.position > self.state.resume_after_index {
+            self.state = self.store(self.position, 0).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the position from time to time, and at once if an item waits for its index to be
+    /// reserved.
+    fn checkpoint_if_due(&mut self, waiting: Option<u64>) {
+        if self.checkpoint.is_some() {
+            return;
+        }
+        let moved = self.position - self.state.resume_after_index.min(self.position);
+        let due = moved >= CHECKPOINT_ITEMS || (moved > 0 && self.last_checkpoint.elapsed() >= CHECKPOINT);
+        if due || waiting.is_some() {
+            self.last_checkpoint = Instant::now();
+            let through = waiting.unwrap_or(self.newest) + RESERVE;
+            self.checkpoint = Some(self.store(self.position, through).boxed());
+        }
+    }
+
+    fn store(
+        &self,
+        position: u64,
+        through: u64,
+    ) -> impl Future<Output = Result<ImportState, Failure>> + Send + 'static {
+        let checkpoint = ImportCheckpoint {
+            parent: self.options.parent.clone(),
+            import_id: self.options.import_id.clone(),
+            resume_after_index: position,
+            reserve_through_index: through,
+            mode: self.options.mode,
+            restore: Some(self.options.restore),
+        };
+        let (calls, call) = (self.calls.clone(), self.call.at_most(ITEM));
+        async move { router::route(&calls, &checkpoint, &call, None).await }
+    }
+
+    async fn answer(&mut self, payload: Answer) -> Result<(), Failure> {
+        let answer = v1::ImportAccountsResponse {
+            payload: Some(payload),
+            resume_after_index: self.state.resume_after_index,
+        };
+        self.outbox.send(answer).await
+    }
+}
+
+/// How many of these results fit into one answer.
+fn how_many_fit(results: &[v1::ImportItemResult]) -> usize {
+    let mut bytes = 0;
+    let fit = results.iter().take_while(|result| {
+        let fits = bytes < ANSWER_BYTES;
+        bytes += result.encoded_len();
+        fits
+    });
+    fit.count()
+}
+
+/// The stored state, once the checkpoint in progress is done.
+async fn stored(checkpoint: &mut Option<Checkpoint>) -> Result<ImportState, Failure> {
+    match checkpoint {
+        Some(checkpoint) => checkpoint.await,
+        None => std::future::pending().await,
+    }
+}
+
+/// The birth time of an item's request id, which is that of the item's segment. If the segment is
+/// forgotten, the time is 0, and the request id is refused as expired.
+fn birth_of(state: &ImportState, index: u64) -> Millis {
+    let segment = state
+        .segments
+        .iter()
+        .rev()
+        .find(|segment| segment.from_index <= index);
+    Millis(segment.map_or(0, |segment| segment.birth_ms))
+}
+
+async fn next(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Result<Option<Asked>, Failure> {
+    match tokio::time::timeout(IDLE, asked.message()).await {
+        Ok(Ok(Some(message))) => match message.payload {
+            Some(payload) => Ok(Some(payload)),
+            None => Err(invalid("payload", "must be set")),
+        },
+        Ok(Ok(None)) => Ok(None),
+        // Only the transport can fail here: it could not read the message, or had no room for it.
+        Ok(Err(status)) => Err(Problem::of_status(&status)
+            .unwrap_or_else(|| Problem::from_transport(&status))
+            .into()),
+        Err(_) => Err(Failure::new(
+            Reason::DeadlineExceeded,
+            format!(
+                "no item came for {} s, so the stream was ended; resume the import with the same import_id",
+                IDLE.as_secs()
+            ),
+        )),
+    }
+}
+
+fn invalid(field: &str, description: &str) -> Failure {
+    Rejection::Invalid(vec![FieldViolation::new(field, description)]).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_wire::internal::ImportSegment;
+
+    use super::*;
+
+    #[test]
+    fn an_item_keeps_the_birth_of_its_segment() {
+        let segment = |from_index, birth_ms| ImportSegment { from_index, birth_ms };
+        let state = ImportState {
+            segments: vec![segment(10, 100), segment(20, 200)],
+            ..ImportState::default()
+        };
+        let births = [1, 9, 10, 19, 20, 99].map(|index| birth_of(&state, index).0);
+        assert_eq!(births, [0, 0, 100, 100, 200, 200]);
+    }
+}

@@ -1,0 +1,191 @@
+//! The leader's part of an import: carries out items. [`super::progress`] stores the
+//! position.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_accounts::{ImportAction, ImportMode};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::budget::give_way;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::mutations::{Prepared, carry_out_all, requests_of};
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_write::{Answer, Done};
+use holdfast_types::Millis;
+use holdfast_wire::convert::accounts;
+use holdfast_wire::convert::import::{self, ImportOptions};
+use holdfast_wire::internal::ImportSteps;
+use holdfast_wire::status::{Problem, Reason};
+use holdfast_wire::v1;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::level1;
+use crate::Streams;
+
+/// A job returns its results so far after this long, so that a small budget does not use up its
+/// deadline.
+const STEPPING_MAX: Duration = Duration::from_secs(1);
+
+/// The job goes in steps of the budget's size. The results are those of the first items. The others
+/// have to be sent again.
+impl Mutation<Streams> for ImportSteps {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::ImportResultBatch, Failure> {
+        let options = Arc::new(import::options(self.options.unwrap_or_default())?);
+        let (budget, birth) = (&calls.node.budget, Millis(self.birth_ms));
+        if !calls.shard.uses_sequencer() {
+            return first_of(level1::carry_out_first(&options, birth, self.items, calls, call, permit).await);
+        }
+        let (mut items, mut results, began) = (self.items.into_iter(), Vec::new(), Instant::now());
+        // No item may overtake one that has no final result.
+        while items.len() > 0
+            && (results.is_empty() || began.elapsed() < STEPPING_MAX)
+            && results.iter().all(Result::is_ok)
+        {
+            let _turn = budget.turn(&budget.imports).await;
+            let step = items.by_ref().take(budget.step_accounts()).collect();
+            match carry_out_together(&options, birth, step, calls, call, permit.clone(), ready(())).await {
+                Ok(more) => results.extend(more),
+                Err(failure) => results.push(Err(failure)),
+            }
+        }
+        first_of(results)
+    }
+}
+
+/// Evaluates a whole job at once on this node, which must lead. It has no effect before its `turn`
+/// has come.
+pub(super) async fn carry_out_in_advance(
+    steps: ImportSteps,
+    calls: &Calls,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()> + Send,
+) -> Result<v1::ImportResultBatch, Failure> {
+    let options = Arc::new(import::options(steps.options.unwrap_or_default())?);
+    first_of(
+        carry_out_together(
+            &options,
+            Millis(steps.birth_ms),
+            steps.items,
+            calls,
+            call,
+            permit,
+            turn,
+        )
+        .await?,
+    )
+}
+
+/// The results before the first failure, or the failure if there are none.
+fn first_of(results: Vec<Result<v1::ImportItemResult, Failure>>) -> Result<v1::ImportResultBatch, Failure> {
+    let mut first = Vec::with_capacity(results.len());
+    for result in results {
+        match result {
+            Ok(result) => first.push(result),
+            Err(failure) if first.is_empty() => return Err(failure),
+            Err(_) => break,
+        }
+    }
+    Ok(v1::ImportResultBatch { results: first })
+}
+
+/// Carries out items in one log entry. Returns their results up to the first item without a final
+/// one.
+async fn carry_out_together(
+    options: &Arc<ImportOptions>,
+    birth: Millis,
+    items: Vec<v1::ImportItem>,
+    calls: &Calls,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()> + Send,
+) -> Result<Vec<Result<v1::ImportItemResult, Failure>>, Failure> {
+    let indexes: Vec<_> = items.iter().map(|item| item.index).collect();
+    let budget = &calls.node.budget;
+    let converted = budget.run(budget.priority(), options.clone(), move |options| {
+        items
+            .into_iter()
+            .inspect(|_| give_way())
+            .map(|item| import::item(options, birth, item))
+            .collect()
+    });
+    let mut requests = requests_of(&calls.writer, converted.await.1, call).await?;
+    // An item without a final result is sent again. So the ones after it must not take effect
+    // before.
+    let has_result = |failure: &Failure| matches!(failure, Failure::Here(problem) if is_final(problem));
+    let unfinished = |request: &Prepared| request.as_ref().is_err_and(|failure| !has_result(failure));
+    if let Some(at) = requests.iter().position(unfinished) {
+        requests.truncate(at + 1);
+    }
+    let answers = carry_out_all(calls, requests, call, permit, Box::pin(turn)).await?;
+    let results = indexes.into_iter().zip(answers);
+    let results = results.map(|(index, answer)| result_of(index, answer.map(|(_, done)| done), options));
+    Ok(results.collect())
+}
+
+/// The result of an item. A failure says that the item has none yet.
+pub(super) fn result_of(
+    index: u64,
+    answer: Answer,
+    options: &ImportOptions,
+) -> Result<v1::ImportItemResult, Failure> {
+    match answer {
+        Ok(done) => Ok(v1::ImportItemResult {
+            index,
+            action: action(&done, options.mode).into(),
+            name: accounts::account_name(&options.realm, &done.account.id),
+            revision: done.revision,
+            credentials_ignored: done.credentials_ignored,
+            ..v1::ImportItemResult::default()
+        }),
+        // The source has no such user, or none that can be read, and neither has the realm.
+        Err(failure)
+            if failure.reason() == Reason::AccountNotFound
+                && matches!(options.mode, ImportMode::Mirror | ImportMode::Compare) =>
+        {
+            Ok(v1::ImportItemResult {
+                index,
+                action: v1::ImportAction::Skipped.into(),
+                ..v1::ImportItemResult::default()
+            })
+        }
+        Err(Failure::Here(problem)) if is_final(&problem) => Ok(import::rejected(index, &problem)),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// What was done with an item. The request records of older releases do not say this, so it is
+/// derived from the revision.
+fn action(done: &Done, mode: ImportMode) -> v1::ImportAction {
+    match (done.action, mode) {
+        (Some(ImportAction::Created), _) => v1::ImportAction::Created,
+        (Some(ImportAction::Updated), _) => v1::ImportAction::Updated,
+        (Some(ImportAction::Skipped), _) => v1::ImportAction::Skipped,
+        (None, _) if done.revision == 1 => v1::ImportAction::Created,
+        (None, ImportMode::Skip) => v1::ImportAction::Skipped,
+        (None, _) => v1::ImportAction::Updated,
+    }
+}
+
+/// Whether the item itself causes the problem, so that a retry would have the same result.
+fn is_final(problem: &Problem) -> bool {
+    let own = matches!(
+        problem.code(),
+        Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition
+    ) || problem.reason == Reason::EtagMismatch;
+    // An expired request id says nothing about the item. The stream ends, and the next stream gives
+    // the item a new request id. Nor does an unfinished upgrade, after which the import can go on.
+    own && !matches!(
+        problem.reason,
+        Reason::RealmNotFound | Reason::RequestIdExpired | Reason::UpgradeUnfinished | Reason::RealmMirrored
+    )
+}

@@ -1,0 +1,170 @@
+//! Imports at feature level 1 (see [`holdfast_node_write::level1`]). Each item is a message of its
+//! own, which a leader of 0.1.0 understands, and many are in progress at the same time.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::router::Mutation;
+use holdfast_node_write::level1::import_order::Turn;
+use holdfast_types::Millis;
+use holdfast_wire::convert::import::{self, ImportOptions};
+use holdfast_wire::internal::{ExtendedImportStep, ImportStep};
+use holdfast_wire::v1;
+
+use super::Import;
+use super::attempts::{Attempts, Finished, ITEM, forgotten, pause};
+use super::items::result_of;
+use crate::Streams;
+
+/// Until an upgrade from release 0.1.0 is final here, items that arrive together are carried out
+/// one after the other. This is the number of results that the sender waits for.
+const ALONE_MAX: usize = 8;
+/// Maximum number of items in progress. Each of them is a call of its own for the leader.
+pub(super) const WINDOW_MAX: usize = 256;
+
+impl Import<'_> {
+    /// Starts items that are sent separately.
+    pub(super) fn take_alone(&mut self, attempts: Attempts, birth_ms: u64, items: Vec<v1::ImportItem>) {
+        for item in items {
+            let (index, turn) = (item.index, self.order.add(&item));
+            let restore = self.options.restore;
+            let is_extended = restore || !item.credentials.is_empty();
+            let step = ImportStep {
+                parent: self.options.parent.clone(),
+                import_id: self.options.import_id.clone(),
+                mode: self.options.mode,
+                context: self.options.context.clone(),
+                birth_ms,
+                item: Some(item),
+            };
+            let attempts = attempts.clone();
+            self.steps.push_back(if is_extended {
+                let step = ExtendedImportStep {
+                    step: Some(step),
+                    restore,
+                };
+                attempts.one(step, index, turn).boxed()
+            } else {
+                attempts.one(step, index, turn).boxed()
+            });
+        }
+    }
+}
+
+impl Attempts {
+    /// Waits for an item's turn, then retries the item until it has a final result.
+    async fn one<M>(self, step: M, index: u64, mut turn: Turn) -> Finished
+    where
+        M: Mutation<Streams, Response = v1::ImportItemResult>,
+    {
+        turn.comes().await;
+        let give_up = Deadline::after(ITEM);
+        let result = loop {
+            match self.once(&step, give_up).await {
+                Ok(result) => break result,
+                Err(failure) if self.is_forgotten(index, &failure) => break forgotten(index),
+                Err(failure) if self.may_pass(&failure, give_up) => pause().await,
+                Err(failure) => {
+                    return Finished {
+                        results: Vec::new(),
+                        failure: Some(failure),
+                    };
+                }
+            }
+        };
+        turn.finish();
+        Finished {
+            results: vec![result],
+            failure: None,
+        }
+    }
+}
+
+impl Mutation<Streams> for ImportStep {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::ImportItemResult, Failure> {
+        carry_out_step(self, false, calls, call, permit).await
+    }
+}
+
+impl Mutation<Streams> for ExtendedImportStep {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<v1::ImportItemResult, Failure> {
+        carry_out_step(self.step.unwrap_or_default(), self.restore, calls, call, permit).await
+    }
+}
+
+/// Carries out the first of the items that arrived together, one after the other. Their sender has
+/// applied the end of an upgrade a moment before this node.
+pub(super) async fn carry_out_first(
+    options: &ImportOptions,
+    birth: Millis,
+    items: Vec<v1::ImportItem>,
+    calls: &Calls,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Vec<Result<v1::ImportItemResult, Failure>> {
+    let mut results = Vec::with_capacity(ALONE_MAX);
+    for item in items.into_iter().take(ALONE_MAX) {
+        let result = carry_out_item(options, birth, item, calls, call, permit.clone()).await;
+        let has_failed = result.is_err();
+        results.push(result);
+        if has_failed {
+            break;
+        }
+    }
+    results
+}
+
+/// Carries out the item of a step.
+async fn carry_out_step(
+    step: ImportStep,
+    restore: bool,
+    calls: &Calls,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<v1::ImportItemResult, Failure> {
+    let options = import::options(v1::ImportOptions {
+        mirror_generation: 0,
+        parent: step.parent,
+        import_id: step.import_id,
+        mode: step.mode,
+        context: step.context,
+        restore,
+    })?;
+    let item = step.item.unwrap_or_default();
+    carry_out_item(&options, Millis(step.birth_ms), item, calls, call, permit).await
+}
+
+/// Carries an item out.
+async fn carry_out_item(
+    options: &ImportOptions,
+    birth: Millis,
+    item: v1::ImportItem,
+    calls: &Calls,
+    call: &Call,
+    permit: Option<Arc<Permit>>,
+) -> Result<v1::ImportItemResult, Failure> {
+    let index = item.index;
+    let answer = match import::item(options, birth, item) {
+        Ok(mutation) => carry_out(calls, mutation, call, permit)
+            .await
+            .map(|(_, done)| done),
+        Err(rejection) => Err(rejection.into()),
+    };
+    result_of(index, answer, options)
+}

@@ -1,0 +1,254 @@
+//! The answers of a stream that its caller has not read yet.
+//!
+//! An outbox holds only a few answers, so a stream is produced as fast as its caller reads. A
+//! caller can also stop reading and keep its connection open, because its HTTP/2 library still
+//! answers pings. So the producer waits for space only for a limited time. The error that then ends
+//! the stream does not wait: if there is no space for it, it replaces the unread answers.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::Stream;
+use futures::stream::poll_fn;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::lifecycle::Phase;
+use holdfast_node_shard::Shard;
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
+use tonic::Status;
+
+/// The producer's end of a stream.
+pub(crate) struct Outbox<T> {
+    sender: mpsc::Sender<Result<T, Status>>,
+    unread: Arc<Mutex<Unread<T>>>,
+    patience: Duration,
+}
+
+/// What the caller has not read.
+enum Unread<T> {
+    Answers(mpsc::Receiver<Result<T, Status>>),
+    /// The unread answers were dropped. Only this error is left.
+    Failed(Option<Status>),
+}
+
+/// The caller's end of a stream. It is dropped when the caller leaves. Then the producer must not
+/// wait any longer, because it holds a permit and perhaps an open view.
+struct Reader<T>(Arc<Mutex<Unread<T>>>);
+
+impl<T> Reader<T> {
+    fn unread(&self) -> MutexGuard<'_, Unread<T>> {
+        lock(&self.0)
+    }
+}
+
+impl<T> Drop for Reader<T> {
+    fn drop(&mut self) {
+        *self.unread() = Unread::Failed(None);
+    }
+}
+
+impl<T: Send + 'static> Outbox<T> {
+    /// An outbox for at most this many unread answers. The caller must read one within `patience`.
+    pub(crate) fn new(room: usize, patience: Duration) -> Self {
+        let (sender, receiver) = mpsc::channel(room);
+        Outbox {
+            sender,
+            unread: Arc::new(Mutex::new(Unread::Answers(receiver))),
+            patience,
+        }
+    }
+
+    /// The stream that the caller reads. Once the node has failed, the stream ends with an error
+    /// instead of the unread answers.
+    pub(crate) fn answers(
+        &self,
+        shard: Arc<Shard>,
+    ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
+        let reader = self.reader();
+        poll_fn(move |context| {
+            let mut unread = reader.unread();
+            let answer = ready!(unread.poll(context));
+            let silence = answer.as_ref().and_then(|_| shard.silence());
+            Poll::Ready(match silence {
+                Some(silence) => {
+                    *unread = Unread::Failed(None);
+                    Some(Err(silence.into()))
+                }
+                None => answer,
+            })
+        })
+    }
+
+    fn reader(&self) -> Reader<T> {
+        Reader(self.unread.clone())
+    }
+
+    /// Adds an answer, as soon as there is space.
+    ///
+    /// # Errors
+    /// If the caller has left, or has read nothing for too long.
+    pub(crate) async fn send(&self, answer: T) -> Result<(), Failure> {
+        match tokio::time::timeout(self.patience, self.sender.send(Ok(answer))).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) => Err(Failure::new(Reason::NodeNotServing, "the caller has left")),
+            Err(_) => Err(self.unread()),
+        }
+    }
+
+    /// Runs `work`, which adds the answers, and waits until the caller has read all of them.
+    ///
+    /// # Errors
+    /// Those of `work`. Also if the caller does not read the last answers, and if the node stops
+    /// before `work` is done.
+    pub(crate) async fn filled(
+        &self,
+        shard: &Shard,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let mut stop = std::pin::pin!(shard.node.lifecycle.reached(Phase::Stopping));
+        tokio::select! {
+            biased;
+            () = &mut stop => {
+                let why = "this node is stopping; open the stream on another node";
+                return Err(Failure::new(Reason::NodeNotServing, why));
+            }
+            done = work => done?,
+        }
+        tokio::select! {
+            biased;
+            // The answers are complete, and the caller can still read them.
+            () = &mut stop => Ok(()),
+            read = self.read() => read,
+        }
+    }
+
+    /// Waits until the caller has read all answers.
+    pub(crate) async fn read(&self) -> Result<(), Failure> {
+        let all = self.sender.reserve_many(self.sender.max_capacity());
+        match tokio::time::timeout(self.patience, all).await {
+            // An error means that the caller has left, so there is nothing to wait for.
+            Ok(_) => Ok(()),
+            Err(_) => Err(self.unread()),
+        }
+    }
+
+    /// Ends the stream. If there is no space for an error, it replaces the unread answers.
+    pub(crate) fn end(self, result: Result<(), Failure>) {
+        let Err(failure) = result else { return };
+        if let Err(TrySendError::Full(error)) = self.sender.try_send(Err(failure.into())) {
+            *lock(&self.unread) = Unread::Failed(error.err());
+        }
+    }
+
+    fn unread(&self) -> Failure {
+        let why = format!(
+            "the caller read nothing of this stream for {} s, so it was ended; open another",
+            self.patience.as_secs()
+        );
+        Problem::new(Reason::DeadlineExceeded, why)
+            .outcome(OutcomeView::Unknown)
+            .into()
+    }
+}
+
+impl<T> Unread<T> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<T, Status>>> {
+        match self {
+            Unread::Answers(receiver) => receiver.poll_recv(context),
+            Unread::Failed(status) => Poll::Ready(status.take().map(Err)),
+        }
+    }
+}
+
+fn lock<T>(unread: &Mutex<Unread<T>>) -> MutexGuard<'_, Unread<T>> {
+    unread.lock()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Weak;
+
+    use futures::StreamExt;
+
+    use super::*;
+
+    /// Everything that the caller reads from now on.
+    async fn rest(unread: Arc<Mutex<Unread<Arc<u32>>>>) -> Vec<Result<u32, String>> {
+        let answers = poll_fn(move |context| lock(&unread).poll(context));
+        answers
+            .map(|answer| {
+                answer
+                    .map(|number| *number)
+                    .map_err(|status| status.message().to_owned())
+            })
+            .collect()
+            .await
+    }
+
+    #[tokio::test]
+    async fn unread_answers_are_dropped_if_the_caller_does_not_read() {
+        // With no time to read, the test does not have to wait.
+        let outbox = Outbox::new(2, Duration::ZERO);
+        let unread = outbox.unread.clone();
+        let mut held: Vec<Weak<u32>> = Vec::new();
+        let mut put = |number| {
+            let answer = Arc::new(number);
+            held.push(Arc::downgrade(&answer));
+            outbox.send(answer)
+        };
+        put(1).await.unwrap();
+        put(2).await.unwrap();
+        let failure = put(3).await.unwrap_err();
+        assert_eq!(failure.reason(), Reason::DeadlineExceeded);
+        assert_eq!(
+            outbox.read().await.unwrap_err().reason(),
+            Reason::DeadlineExceeded
+        );
+        // This does not wait, and drops the unread answers.
+        outbox.end(Err(failure));
+        assert!(held.iter().all(|answer| answer.upgrade().is_none()));
+        // If the caller reads again, it gets the reason.
+        let rest = rest(unread).await;
+        assert!(
+            matches!(&rest[..], [Err(why)] if why.contains("read nothing")),
+            "{rest:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_producer_does_not_wait_for_a_caller_who_has_left() {
+        let outbox = Outbox::new(1, Duration::from_secs(60));
+        let reader = outbox.reader();
+        outbox.send(Arc::new(1)).await.unwrap();
+        drop(reader);
+        let failure = outbox.send(Arc::new(2)).await.unwrap_err();
+        assert_eq!(failure.reason(), Reason::NodeNotServing);
+    }
+
+    #[tokio::test]
+    async fn an_error_follows_the_earlier_answers_if_there_is_space() {
+        let outbox = Outbox::new(2, Duration::ZERO);
+        let unread = outbox.unread.clone();
+        outbox.send(Arc::new(1)).await.unwrap();
+        outbox.end(Err(Failure::new(Reason::NodeNotServing, "stopped")));
+        assert_eq!(rest(unread).await, [Ok(1), Err("stopped".to_owned())]);
+    }
+
+    #[tokio::test]
+    async fn a_stream_ends_once_everything_is_read() {
+        let outbox = Outbox::new(2, Duration::from_secs(60));
+        let unread = outbox.unread.clone();
+        outbox.send(Arc::new(1)).await.unwrap();
+        let (read, rest) = tokio::join!(
+            async {
+                outbox.read().await.unwrap();
+                outbox.end(Ok(()));
+            },
+            rest(unread)
+        );
+        assert_eq!((read, rest), ((), vec![Ok(1)]));
+    }
+}

@@ -1,0 +1,72 @@
+//! Whether a stream of changes keeps up.
+//!
+//! Streams are read with the CPU time that requests leave (see [`holdfast_node_base::budget`]). On
+//! a busy machine, this may be too little even for the new changes. So a stream may fall behind
+//! only by a limited number of changes. Then it is read with the priority of requests, until it has
+//! made up for that. Thus a consumer keeps pace with new changes. It catches up on old ones when
+//! there is time, within the budget for bulk work.
+
+use holdfast_node_base::budget::Priority;
+
+/// How many changes a stream may fall behind for lack of CPU time. Under full load, a node applies
+/// them in a fraction of a second.
+const FALL_BEHIND_MAX: u64 = 1_000;
+
+/// The progress of a stream, in changes.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    /// How far the stream was behind when it was closest to the newest change.
+    closest: u64,
+}
+
+impl Pace {
+    /// The pace of a stream that begins.
+    pub(crate) fn new() -> Self {
+        Pace { closest: u64::MAX }
+    }
+
+    /// The priority of the next read, for a stream that is this many changes behind.
+    pub(crate) fn priority(&mut self, behind: u64) -> Priority {
+        self.closest = self.closest.min(behind);
+        if behind - self.closest > FALL_BEHIND_MAX {
+            Priority::Normal
+        } else if self.closest > FALL_BEHIND_MAX {
+            Priority::Lowest
+        } else {
+            Priority::Low
+        }
+    }
+
+    /// The stream had to wait for its consumer, during which this many changes were applied. So the
+    /// stream is further behind, but not for lack of CPU time.
+    pub(crate) fn waited_for_consumer(&mut self, changes: u64) {
+        self.closest = self.closest.saturating_add(changes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_does_not_fall_further_behind() {
+        let mut pace = Pace::new();
+        assert_eq!(pace.priority(50_000), Priority::Lowest);
+        assert_eq!(pace.priority(50_000 + FALL_BEHIND_MAX), Priority::Lowest);
+        assert_eq!(pace.priority(50_001 + FALL_BEHIND_MAX), Priority::Normal);
+        assert_eq!(pace.priority(50_000), Priority::Lowest);
+        // What it has caught up, it does not lose again.
+        assert_eq!(pace.priority(0), Priority::Low);
+        assert_eq!(pace.priority(1 + FALL_BEHIND_MAX), Priority::Normal);
+    }
+
+    #[test]
+    fn a_slow_consumer_does_not_raise_the_priority() {
+        let mut pace = Pace::new();
+        pace.waited_for_consumer(5);
+        assert_eq!(pace.priority(0), Priority::Low);
+        pace.waited_for_consumer(100_000);
+        assert_eq!(pace.priority(100_000), Priority::Lowest);
+        assert_eq!(pace.priority(100_001 + FALL_BEHIND_MAX), Priority::Normal);
+    }
+}

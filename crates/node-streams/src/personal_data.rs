@@ -1,0 +1,356 @@
+//! ExportPersonalData: all rows about one person, from one view.
+//! [`RowKind::privacy`](holdfast_types::RowKind::privacy) says which kinds it shows.
+//!
+//! The export goes to the person. So it has no secret, and nothing that reveals a legal hold.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::Stream;
+use holdfast_accounts::{View as _, find_person, kind};
+use holdfast_api::methods;
+use holdfast_keys::Keyring;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::budget::Priority;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::access;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::SHARD;
+use holdfast_node_shard::reads::ROWS_PER_TURN;
+use holdfast_node_shard::rows::fresh_rows;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::RowView;
+use holdfast_storage::schema::change::{ChangeLog, Found};
+use holdfast_storage::schema::item::{self, Scanned, Scope};
+use holdfast_types::{
+    Account, AccountId, AccountState, Collection, Credential, ItemPlace, LoginActivity, Millis, OlderChange,
+    Realm, Rejection,
+};
+use holdfast_wire::convert::privacy::{AboutAccount, decision_to_message};
+use holdfast_wire::convert::{accounts, credentials, items, time};
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+use prost::Message;
+use tonic::Status;
+use tracing::Instrument;
+
+use super::outbox::Outbox;
+use crate::{Streams, changes};
+
+type Answer = v1::ExportPersonalDataResponse;
+
+/// The stream of answers.
+pub type Answers = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
+
+/// A message is sent once its items have this many bytes.
+const MESSAGE_BYTES: usize = 1024 * 1024;
+/// How long a caller may take to read one message, and how many may be unread.
+const READER: Duration = Duration::from_secs(120);
+const UNREAD_MAX: usize = 2;
+/// How long the view may take to become fresh.
+const BEGIN: Duration = Duration::from_secs(15);
+
+/// Begins an export.
+pub async fn start(
+    streams: &Arc<Streams>,
+    about: AboutAccount,
+    call: &Call,
+    permit: Option<Permit>,
+) -> Result<Answers, Failure> {
+    let shard = &streams.shard;
+    let deadline = call.deadline.at_most(BEGIN);
+    let fresh = loop {
+        let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
+        // A stream cannot begin again, so it assumes an item that expires right after these rows.
+        if fresh.may_serve(Some(fresh.log_clock()?.plus(1))).await? {
+            break fresh;
+        }
+    };
+    let person = fresh.read(|rows| find_person(rows, &about.account)).await?;
+    let person = person.ok_or_else(|| Problem::not_readable(None))?.id;
+    let inventory = fresh.read(|rows| rows.get::<kind::Inventory>(&person)).await?;
+    if inventory.is_some_and(|row| row.value.moving.is_some()) {
+        return Err(Rejection::ItemsMoving.into());
+    }
+    let mut export = Export {
+        rows: fresh.rows_in(fresh.view.clone()),
+        ring: shard.keys.ring.clone(),
+        index: fresh.index,
+        log_clock: fresh.log_clock()?,
+        expiry_clock: fresh.expiry_clock()?,
+        withheld: BTreeSet::new(),
+        parts: VecDeque::new(),
+    };
+    let mut first = export
+        .begin(&person)
+        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
+    first.consistency_token = fresh.token();
+    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let answers = outbox.answers(shard.clone());
+    let (streams, call) = (streams.clone(), call.clone());
+    let work = async move {
+        let shard = &streams.shard;
+        let send = async {
+            let mut next = Some(first);
+            while let Some(answer) = next {
+                if answer != Answer::default() {
+                    outbox.send(answer).await?;
+                }
+                let (returned, read) = streams.node.budget.run(Priority::Low, export, Export::next).await;
+                (export, next) = (
+                    returned,
+                    read.map_err(|error| shard.stop_on_unreadable_row(&error))?,
+                );
+            }
+            Ok(())
+        };
+        let send = access::while_allowed(shard, methods::EXPORT_PERSONAL_DATA.callers, &call, send);
+        let ended = outbox.filled(shard, send).await;
+        outbox.end(ended);
+        drop(permit);
+    };
+    shard.node.tasks.spawn(work.in_current_span());
+    Ok(Box::pin(answers))
+}
+
+/// What is still to be sent.
+enum Part {
+    Account(Box<v1::PersonalAccount>),
+    Changes {
+        account: AccountId,
+        of_items: bool,
+        place: OlderChange,
+    },
+    Items {
+        account: AccountId,
+        after: Option<Bytes>,
+    },
+}
+
+struct Export {
+    rows: RowView,
+    ring: Arc<Keyring>,
+    index: u64,
+    log_clock: Millis,
+    expiry_clock: Millis,
+    withheld: BTreeSet<String>,
+    parts: VecDeque<Part>,
+}
+
+/// Whether a collection may hold what lets a person in. Nothing is known of one that is no longer
+/// declared.
+fn is_withheld(realm: &Realm, collection: &str) -> bool {
+    let rules = realm.config.collections.get(collection);
+    rules.is_none_or(Collection::is_secret)
+}
+
+impl Export {
+    /// Plans the parts, and returns the first message.
+    fn begin(&mut self, person: &AccountId) -> Result<Answer, EngineError> {
+        let rows = &self.rows;
+        let Some(account) = rows.account(person)?.map(|row| row.value) else {
+            return Ok(Answer::default());
+        };
+        let (credentials, activity) = holdfast_accounts::read_credentials(rows, person)?;
+        let mut own = self.personal(account, credentials, activity);
+        let decisions = rows
+            .get::<kind::Consents>(person)?
+            .into_iter()
+            .flat_map(|row| row.value.decisions);
+        own.consents = decisions
+            .map(|one| decision_to_message(&rows.realm().id, one))
+            .collect();
+        let codes = rows
+            .get::<kind::VerificationCodes>(person)?
+            .into_iter()
+            .flat_map(|row| row.value);
+        own.pending_identifiers = codes.filter_map(|code| Some(code.pending?.value)).collect();
+        let mut ids = vec![person.clone()];
+        for remains in rows
+            .get::<kind::Remains>(person)?
+            .into_iter()
+            .flat_map(|row| row.value)
+        {
+            ids.push(remains.account.id.clone());
+            let merge = rows
+                .standing(&remains.account.id)?
+                .and_then(|row| row.value.merge);
+            let merged = self.personal(
+                Account {
+                    merge,
+                    ..remains.account
+                },
+                remains.credentials,
+                remains.activity,
+            );
+            self.parts.push_back(Part::Account(Box::new(merged)));
+        }
+        for id in &ids {
+            self.plan_history(id)?;
+        }
+        self.parts.extend(
+            ids.into_iter()
+                .map(|account| Part::Items { account, after: None }),
+        );
+        Ok(Answer {
+            accounts: vec![own],
+            withheld_collections: self.withheld.iter().cloned().collect(),
+            export_time: Some(time::timestamp(self.log_clock)),
+            ..Answer::default()
+        })
+    }
+
+    /// Plans the changes of one account and of its items, and notes the collections left out.
+    fn plan_history(&mut self, id: &AccountId) -> Result<(), EngineError> {
+        let rows = &self.rows;
+        let inventory = rows.get::<kind::Inventory>(id)?;
+        let of_items = inventory
+            .as_ref()
+            .and_then(|row| row.value.newest_event(row.stamp));
+        for (of_items, newest) in [(false, rows.standing(id)?.map(|row| row.stamp)), (true, of_items)] {
+            let (account, place) = (id.clone(), newest.map(OlderChange::At));
+            self.parts.extend(place.map(|place| Part::Changes {
+                account,
+                of_items,
+                place,
+            }));
+        }
+        let collections = inventory
+            .into_iter()
+            .flat_map(|row| row.value.collections.into_keys());
+        self.withheld.extend(
+            collections
+                .filter(|name| !ItemPlace::new(name, "").is_internal() && is_withheld(rows.realm(), name)),
+        );
+        Ok(())
+    }
+
+    fn personal(
+        &self,
+        mut account: Account,
+        all: Vec<Credential>,
+        activity: LoginActivity,
+    ) -> v1::PersonalAccount {
+        account.legal_holds.clear();
+        v1::PersonalAccount {
+            account: Some(accounts::to_message(&self.rows.realm().id, account)),
+            credentials: all
+                .into_iter()
+                .map(|one| credentials::to_message(one, false))
+                .collect(),
+            activity: Some(credentials::activity_to_message(activity)),
+            ..Default::default()
+        }
+    }
+
+    /// The next message, which may be empty. `None`: the export is complete.
+    fn next(&mut self) -> Result<Option<Answer>, EngineError> {
+        let mut answer = Answer::default();
+        let rest = match self.parts.pop_front() {
+            None => return Ok(None),
+            Some(Part::Account(account)) => {
+                answer.accounts.push(*account);
+                None
+            }
+            Some(Part::Changes {
+                account,
+                of_items,
+                place,
+            }) => {
+                let place = self.changes(&account, of_items, place, &mut answer)?;
+                place.map(|place| Part::Changes {
+                    account,
+                    of_items,
+                    place,
+                })
+            }
+            Some(Part::Items { account, after }) => {
+                let after = self.items(&account, after, &mut answer)?;
+                after.is_some().then_some(Part::Items { account, after })
+            }
+        };
+        rest.into_iter().for_each(|rest| self.parts.push_front(rest));
+        Ok(Some(answer))
+    }
+
+    /// Adds some changes, and returns the place of the next one.
+    fn changes(
+        &self,
+        id: &AccountId,
+        of_items: bool,
+        mut place: OlderChange,
+        answer: &mut Answer,
+    ) -> Result<Option<OlderChange>, EngineError> {
+        let (realm, log) = (
+            self.rows.realm(),
+            ChangeLog::open(self.rows.stored(), SHARD, self.index)?,
+        );
+        let account = self.rows.standing(id)?.map(|row| row.value);
+        // A change of items may have a hundred long keys.
+        for _ in 0..16 {
+            let (change, older) = match log.older(realm.number, id, of_items, place, ROWS_PER_TURN)? {
+                Found::Change(change, older) => (*change, older),
+                Found::NotYet(older) => return Ok(Some(older)),
+                Found::Expired => return Ok(None),
+            };
+            let mut change = changes::to_message(&realm.id, change, account.as_ref());
+            change.items.retain(|item| !is_withheld(realm, &item.collection));
+            if change.fields != ["legal_holds"] {
+                change.fields.retain(|field| field != "legal_holds");
+                answer.changes.push(change);
+            }
+            let Some(older) = older else { return Ok(None) };
+            place = older;
+        }
+        Ok(Some(place))
+    }
+
+    /// Adds some items, and returns the position of the last one unless there are no more.
+    fn items(
+        &self,
+        id: &AccountId,
+        after: Option<Bytes>,
+        answer: &mut Answer,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let (rows, realm, mut bytes) = (&self.rows, self.rows.realm(), 0);
+        let is_purged = rows
+            .standing(id)?
+            .is_none_or(|row| row.value.state() == AccountState::Deleted);
+        let Some(inventory) = rows.get::<kind::Inventory>(id)?.filter(|_| !is_purged) else {
+            return Ok(None);
+        };
+        for (count, row) in (1..).zip(item::scan(
+            rows.stored(),
+            &self.ring,
+            realm,
+            Scope::Account(id),
+            after,
+        )) {
+            let Scanned { position, item } = row?;
+            if let Some((key, item)) = item
+                && !key.place.is_internal()
+                && inventory
+                    .value
+                    .has(&key.place.collection, &item, self.expiry_clock)
+            {
+                let is_withheld = self.withheld.contains(&key.place.collection);
+                let place = if is_withheld {
+                    ItemPlace::new(key.place.collection, "")
+                } else {
+                    key.place
+                };
+                let mut item = items::to_message(items::item_name(&realm.id, id, &place), item);
+                item.value = item.value.filter(|_| !is_withheld);
+                bytes += item.encoded_len();
+                answer.items.push(item);
+            }
+            if count >= 4 * ROWS_PER_TURN || bytes >= MESSAGE_BYTES {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,52 @@
+//! The secrets that exports and streams of changes have on request.
+
+use std::sync::Arc;
+
+use holdfast_accounts::{Versioned, View as _, kind, read_credentials};
+use holdfast_keys::Keyring;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::{Shard, rules};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::RowView;
+use holdfast_types::{AccountId, Caller, Realm, Role};
+use holdfast_wire::convert::secrets;
+use holdfast_wire::v1;
+
+/// Reads the secrets of a realm for a caller that may have them.
+#[derive(Clone)]
+pub(super) struct Secrets {
+    ring: Arc<Keyring>,
+    realm: Arc<Versioned<Realm>>,
+    caller: Caller,
+}
+
+impl Secrets {
+    pub(super) fn open(
+        shard: &Shard,
+        realm: &Arc<Versioned<Realm>>,
+        caller: &Caller,
+    ) -> Result<Self, Failure> {
+        let secrets = Secrets {
+            ring: shard.keys.ring.clone(),
+            realm: realm.clone(),
+            caller: caller.clone(),
+        };
+        secrets.require_role(shard).map(|()| secrets)
+    }
+
+    /// A stream asks this before each message, because the caller may lose the role.
+    pub(super) fn require_role(&self, shard: &Shard) -> Result<(), Failure> {
+        rules::require(shard, &self.caller, Some(&self.realm.value.id), &[Role::Mover])
+    }
+
+    pub(super) fn of(&self, view: &Arc<dyn View>, id: &AccountId) -> Result<v1::AccountSecrets, EngineError> {
+        let rows = RowView::new(view.clone(), self.realm.clone()).opening(&self.ring);
+        let (credentials, activity) = read_credentials(&rows, id)?;
+        let consents = rows.get::<kind::Consents>(id)?.map(|row| row.value);
+        Ok(secrets::to_message(
+            credentials,
+            activity,
+            consents.unwrap_or_default(),
+        ))
+    }
+}

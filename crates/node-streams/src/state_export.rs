@@ -1,0 +1,214 @@
+//! ExportState: everything that this node stores of the shard, as of one log index. Backups are
+//! made of it.
+//!
+//! The node sends chunks as fast as the caller reads them. Until the last chunk, the view keeps
+//! compaction from removing old rows. So the node ends the stream if the caller pauses too long.
+//!
+//! If the caller asks for it, the view is a kept one. A later call can then continue behind the
+//! last row that the caller has stored. Only the caller knows when it has stored everything, so it
+//! releases the view.
+
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::Stream;
+use holdfast_api::methods;
+use holdfast_backup::Patience;
+use holdfast_consensus::StateExport;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::budget::{Priority, give_way};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::access;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::reads::fresh_view;
+use holdfast_node_shard::{SHARD, Shard, size_of};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_types::{Family, FieldViolation, Millis, Rejection};
+use holdfast_wire::convert::reads::ExportState;
+use holdfast_wire::convert::time;
+use holdfast_wire::status::Reason;
+use holdfast_wire::v1;
+use holdfast_wire::v1::export_state_response::Payload;
+use parking_lot::Mutex;
+use tonic::Status;
+use tracing::Instrument;
+use uuid::Uuid;
+
+use super::outbox::Outbox;
+use crate::Streams;
+
+/// The stream of answers.
+pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportStateResponse, Status>> + Send>>;
+
+/// Maximum number of unread chunks.
+const UNREAD_MAX: usize = 2;
+/// How long a caller may take to read one chunk. This is long, because a caller that stores chunks
+/// in a bucket waits for the end of an outage.
+const READER: Duration = Patience::LONGEST.saturating_add(Duration::from_secs(60));
+/// How long the view may take to become fresh.
+const BEGIN: Duration = Duration::from_secs(15);
+
+/// Begins an export.
+pub async fn start(
+    streams: &Arc<Streams>,
+    request: ExportState,
+    call: &Call,
+    permit: Option<Permit>,
+) -> Result<Answers, Failure> {
+    let fresh = fresh_view(&streams.shard, &request.freshness, call.deadline.at_most(BEGIN)).await?;
+    let (export, kept) = match open_kept(&streams.shard, &request).await? {
+        Some((export, name)) => (export, Some(name)),
+        None => (export_of(&streams.shard, fresh.view)?, None),
+    };
+    let header = header(&streams.shard, &export, kept);
+    tracing::info!(
+        caller = call.caller.as_str(),
+        actor = request.actor.actor,
+        reason = request.actor.reason,
+        index = export.position().index,
+        kept_state = header.kept_state,
+        "the whole state is being exported"
+    );
+    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let answers = outbox.answers(streams.shard.clone());
+    let work = {
+        let (streams, call) = (streams.clone(), call.clone());
+        async move {
+            let _running = streams.running_backups.begin(&export);
+            // This takes the export and its view, so the view is closed before the last chunks are
+            // read.
+            let export = send_all(&streams, header, Box::new(export), &outbox);
+            let export = access::while_allowed(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
+            let ended = Box::pin(outbox.filled(&streams.shard, export)).await;
+            outbox.end(ended);
+            drop(permit);
+        }
+    };
+    streams.node.tasks.spawn(work.in_current_span());
+    Ok(Box::pin(answers))
+}
+
+/// The name of the view with a state that is kept for a caller.
+fn view_name(name: Uuid) -> String {
+    format!("export-{name}")
+}
+
+/// The export of a kept view, and its name: the rest of an earlier export, or a new one. `None`:
+/// the caller wants none, or the engine keeps none.
+async fn open_kept(shard: &Shard, request: &ExportState) -> Result<Option<(StateExport, Uuid)>, Failure> {
+    let views = shard.engine.kept_views();
+    if let Some((name, last_row)) = &request.continued
+        && let Ok(Some(view)) = views.open(&view_name(*name)).await
+    {
+        let invalid =
+            || Rejection::Invalid(vec![FieldViolation::new("after_row", "is not a row of a state")]);
+        let export = export_of(shard, view.into())?
+            .after(last_row)
+            .ok_or_else(invalid)?;
+        return Ok(Some((export, *name)));
+    }
+    if !request.keep {
+        return Ok(None);
+    }
+    let name = Uuid::now_v7();
+    match views.keep(&view_name(name)).await {
+        Ok(view) => Ok(Some((export_of(shard, view.into())?, name))),
+        Err(error) => {
+            tracing::warn!(%error, "this backup cannot be continued if it is interrupted");
+            Ok(None)
+        }
+    }
+}
+
+fn export_of(shard: &Shard, view: Arc<dyn View>) -> Result<StateExport, Failure> {
+    let export = shard.group.export_state(view).map_err(|error| {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        cause.map_or_else(
+            || shard.stop_on_unreadable_row(&error),
+            |cause| unreadable(shard, cause),
+        )
+    })?;
+    export.ok_or_else(|| Failure::new(Reason::NodeNotServing, "this node has no state yet"))
+}
+
+/// A view that was released ends only its export. Other errors stop the node.
+fn unreadable(shard: &Shard, error: &EngineError) -> Failure {
+    match error {
+        EngineError::NotKept { .. } => Failure::new(Reason::NodeNotServing, error.to_string()),
+        _ => shard.stop_on_unreadable_row(error),
+    }
+}
+
+/// Releases a state that was kept for a caller.
+pub async fn release(shard: &Shard, name: Uuid) -> Result<(), Failure> {
+    let released = shard.engine.kept_views().release(&view_name(name)).await;
+    released.map_err(|error| unreadable(shard, &error))
+}
+
+async fn send_all(
+    streams: &Streams,
+    header: v1::StateHeader,
+    mut export: Box<StateExport>,
+    outbox: &Outbox<v1::ExportStateResponse>,
+) -> Result<(), Failure> {
+    outbox.send(answer(Payload::Header(header))).await?;
+    loop {
+        let reading = streams.node.budget.run(Priority::Lowest, export, |export| {
+            export.next_chunk_with(&give_way)
+        });
+        let (returned, chunk) = reading.await;
+        export = returned;
+        let chunk = chunk.map_err(|error| unreadable(&streams.shard, &error))?;
+        let Some(chunk) = chunk else { return Ok(()) };
+        outbox.send(answer(Payload::Chunk(chunk))).await?;
+        tokio::task::yield_now().await;
+    }
+}
+
+fn header(shard: &Shard, export: &StateExport, kept: Option<Uuid>) -> v1::StateHeader {
+    let usage = shard.engine.usage().unwrap_or_default();
+    let (position, state) = (export.position(), export.state());
+    v1::StateHeader {
+        cluster_id: shard.node.cluster_id().to_string(),
+        node_id: shard.node.id(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        shard: SHARD.0,
+        log_index: position.index,
+        log_term: position.term,
+        log_time: Some(time::timestamp(state.stamp.millis())),
+        feature_level: state.feature_level,
+        state_digest: bytes::Bytes::copy_from_slice(&state.digest),
+        state_bytes: size_of(&usage, &Family::STATE),
+        root_key: Some(export.root_key().to_owned()),
+        kept_state: kept.map(|name| name.to_string()).unwrap_or_default(),
+    }
+}
+
+fn answer(payload: Payload) -> v1::ExportStateResponse {
+    v1::ExportStateResponse {
+        payload: Some(payload),
+    }
+}
+
+/// The times of the states that this node is sending to backups. A backup that was continued has
+/// the time of its first attempt.
+#[derive(Debug, Default)]
+pub struct RunningBackups(Mutex<Vec<Weak<Millis>>>);
+
+impl RunningBackups {
+    /// Counts a backup as running until the result is dropped.
+    pub fn begin(&self, export: &StateExport) -> Arc<Millis> {
+        let begun = Arc::new(export.state().stamp.millis());
+        self.0.lock().push(Arc::downgrade(&begun));
+        begun
+    }
+
+    /// For how long the oldest of them has run.
+    pub fn longest(&self, now: Millis) -> Duration {
+        let mut running = self.0.lock();
+        running.retain(|begun| begun.strong_count() > 0);
+        let oldest = running.iter().filter_map(Weak::upgrade).min();
+        Duration::from_millis(oldest.map_or(0, |begun| now.0.saturating_sub(begun.0)))
+    }
+}

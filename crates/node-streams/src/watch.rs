@@ -1,0 +1,217 @@
+//! WatchAccounts: the changes of accounts, as they happen.
+//!
+//! A stream has a position ([`StreamPosition`]) and advances in small steps, each on the current
+//! view of this node:
+//!
+//! 1. It reads the changes after its position, without those of accounts that are still to be
+//!    delivered by its snapshot. Each change is joined with the account as it is in this view.
+//! 2. Once it has read all changes and if its snapshot is incomplete, it reads the next accounts of
+//!    the same view.
+//!
+//! So nothing is missing between the snapshot and the changes after it, and nothing comes twice. No
+//! view stays open while the caller reads. Every message carries the position as a cursor, with
+//! which any node can continue.
+//!
+//! A stream begins with a read barrier. This node's view then includes everything that other nodes
+//! have delivered, because they deliver only committed changes. So a consumer never gets an older
+//! state of an account than before, and a cursor beyond the view cannot be from this cluster.
+//!
+//! `opening` decides where a stream begins. `ending` takes over once its realm is purged.
+
+mod ending;
+mod feed;
+mod opening;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use holdfast_markers::planted;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::budget::Priority;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::access;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::reads::fresh_view;
+use holdfast_node_shard::{SHARD, Shard, realms};
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::change::ChangeLog;
+use holdfast_types::{Delivered, StreamPosition};
+use holdfast_wire::convert::changes::WatchAccounts;
+use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use holdfast_wire::v1;
+use tokio::time::Instant;
+use tonic::Status;
+use tracing::Instrument;
+
+use self::feed::{Feed, Step};
+use self::opening::{First, Followed, expired};
+use super::outbox::Outbox;
+use super::pace::Pace;
+use crate::Streams;
+
+/// The stream of messages.
+pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsResponse, Status>> + Send>>;
+
+/// Maximum number of unread messages.
+const UNREAD_MAX: usize = 2;
+/// How long a caller may take to read one message.
+const READER: Duration = Duration::from_secs(120);
+/// How long the first view may take to become fresh.
+const BEGIN: Duration = Duration::from_secs(15);
+/// An idle stream sends a message this often.
+const IDLE: Duration = Duration::from_secs(5);
+/// Changes that happen within this time are sent together.
+const GATHER: Duration = Duration::from_millis(50);
+/// A stream ends if its node has not heard from a quorum for this long. Another node may be up to
+/// date.
+const STALE: Duration = Duration::from_secs(30);
+
+/// Begins a stream.
+pub async fn start(
+    streams: &Arc<Streams>,
+    watch: WatchAccounts,
+    call: &Call,
+    permit: Option<Permit>,
+) -> Result<Answers, Failure> {
+    let fresh = fresh_view(
+        &streams.shard,
+        &Freshness::default(),
+        call.deadline.at_most(BEGIN),
+    )
+    .await?;
+    let (first, followed) = Followed::open(&streams.shard, &fresh, watch, call)?;
+    drop(fresh);
+    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let answers = outbox.answers(streams.shard.clone());
+    let work = {
+        let (streams, call) = (streams.clone(), call.clone());
+        async move {
+            let feeding = async {
+                let position = match first {
+                    First::Changes(feed) => {
+                        send_all(&streams, *feed, &followed.consumer, call.deadline, &outbox).await?
+                    }
+                    First::Ending(position) => position,
+                };
+                Box::pin(ending::send(&streams, &followed, position, &call, &outbox)).await
+            };
+            let allowed = || {
+                access::check_identity(&streams.shard, &call)?;
+                followed.realm(&streams.shard, &call).map(drop)
+            };
+            let feeding = access::until_refused(allowed, feeding);
+            let ended = outbox.filled(&streams.shard, feeding).await;
+            outbox.end(ended);
+            drop(permit);
+        }
+    };
+    streams.node.tasks.spawn(work.in_current_span());
+    Ok(Box::pin(answers))
+}
+
+/// Sends changes until the realm is purged. Returns the position at which the ending begins.
+async fn send_all(
+    streams: &Streams,
+    mut feed: Feed,
+    consumer: &str,
+    deadline: Deadline,
+    outbox: &Outbox<v1::WatchAccountsResponse>,
+) -> Result<StreamPosition, Failure> {
+    let watcher = streams
+        .watchers
+        .begin(consumer, streams.shard.group.state().stamp.millis());
+    let mut pace = Pace::new();
+    // The first message is sent at once.
+    let mut due = Instant::now();
+    // The caller learns at once that it has caught up, even if the last changes were not for it.
+    let mut was_behind = true;
+    loop {
+        let index = feed.position.index;
+        let Some((returned, caught_up)) = read_more(streams, feed, &mut pace).await? else {
+            return Ok(StreamPosition::ending(index, Delivered::Through(None)));
+        };
+        feed = returned;
+        let has_all = caught_up && (std::mem::take(&mut was_behind) || !feed.changes.is_empty());
+        if has_all || feed.is_full() || due <= Instant::now() {
+            let applied = streams.shard.group.applied_index();
+            // A damaged node must not move the cursor past entries that only it has skipped.
+            holdfast_node_shard::reads::confirmed(&streams.shard, deadline).await?;
+            feed.secrets
+                .iter()
+                .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
+            outbox.send(feed.message(&streams.shard)).await?;
+            pace.waited_for_consumer(streams.shard.group.changes_after(applied));
+            due = Instant::now() + IDLE;
+        }
+        if let Some(watcher) = &watcher
+            && feed.changes.is_empty()
+        {
+            watcher.complete(feed.complete);
+        }
+        if deadline.passed() {
+            return Err(Problem::deadline(OutcomeView::NotApplied).into());
+        }
+        if caught_up {
+            let term = streams.shard.leadership().term;
+            wait_for_more(&streams.shard, feed.position.index, due).await?;
+            if planted!("changes-skipped-after-election") && streams.shard.leadership().term > term {
+                feed.position.index = streams.shard.group.applied_index() + 1;
+            }
+        } else {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Reads a little more. Returns the feed, and whether it has everything that there is now.
+/// `None`: the realm is purged.
+async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Option<(Feed, bool)>, Failure> {
+    let unreadable = |error: EngineError| streams.shard.stop_on_unreadable_row(&error);
+    let (view, applied) = streams.shard.group.view_at().map_err(unreadable)?;
+    let realm = streams.shard.realms.read(&view, feed.realm.value.number);
+    if realm
+        .map_err(unreadable)?
+        .is_none_or(|realm| realms::is_purged(&realm.value))
+    {
+        return Ok(None);
+    }
+    let priority = match pace.priority(streams.shard.group.changes_after(feed.position.index)) {
+        // The accounts of a snapshot can wait, like those of an export.
+        Priority::Low if !feed.position.accounts.is_complete() => Priority::Lowest,
+        priority => priority,
+    };
+    let step = {
+        let view = view.clone();
+        move |feed: &mut Feed| feed.step(&view, applied)
+    };
+    let (feed, step) = streams.node.budget.run(priority, feed, step).await;
+    match step.map_err(unreadable)? {
+        Step::Behind => Ok(Some((feed, false))),
+        Step::CaughtUp => Ok(Some((feed, true))),
+        Step::Expired => {
+            let log = ChangeLog::open(&*view, SHARD, applied).map_err(unreadable)?;
+            Err(expired(&streams.shard, &log))
+        }
+    }
+}
+
+/// Waits until this node has applied the entry at `index`, or until `due`.
+async fn wait_for_more(shard: &Shard, index: u64, due: Instant) -> Result<(), Failure> {
+    if shard.group.wait_applied(index, due).await.is_ok() {
+        tokio::time::sleep(GATHER).await;
+        return Ok(());
+    }
+    require_contact(shard)
+}
+
+fn require_contact(shard: &Shard) -> Result<(), Failure> {
+    if shard.group.staleness().is_none_or(|age| age > STALE) {
+        let why = "this node has lost contact with the others; continue on another node";
+        return Err(Failure::new(Reason::TooStale, why));
+    }
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! What a stream of changes has read: its position, and its next message.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, note_survivor};
+use holdfast_markers::planted;
+use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::{SHARD, Shard, realms};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema;
+use holdfast_storage::schema::RowView;
+use holdfast_storage::schema::change::{ChangeLog, ChangeRow};
+use holdfast_types::{
+    Account, AccountId, AccountState, Caller, Delivered, Millis, Realm, Stamp, StreamPosition,
+};
+use holdfast_wire::convert::changes::{self, Filter};
+use holdfast_wire::convert::cursor::Cursor;
+use holdfast_wire::convert::{accounts, time};
+use holdfast_wire::v1;
+use prost::Message;
+
+use crate::changes::to_message;
+use crate::secrets::Secrets;
+
+/// A message is sent once it has this many bytes. The size is small, because there may be many
+/// streams, and each holds a few messages.
+const MESSAGE_BYTES: usize = 256 * 1024;
+/// Maximum number of changes, and of accounts, in one step. Requests may have to wait for a step,
+/// so it should take less than a millisecond.
+const ROWS_PER_STEP: usize = 64;
+
+/// What a step has found.
+pub(super) enum Step {
+    /// There may be more to read.
+    Behind,
+    /// The stream has everything that there is in this view.
+    CaughtUp,
+    /// The next changes may have been deleted.
+    Expired,
+}
+
+/// A stream and its next message.
+pub(super) struct Feed {
+    pub(super) realm: Arc<Versioned<Realm>>,
+    pub(super) caller: Caller,
+    pub(super) filter: Filter,
+    pub(super) include_accounts: bool,
+    /// Set if the accounts come with their secrets.
+    pub(super) secrets: Option<Secrets>,
+    /// Whether receipts name its consumer.
+    pub(super) is_registered: bool,
+    pub(super) position: StreamPosition,
+    /// Every purge and merge after this stamp was delivered, or will be by the snapshot.
+    pub(super) purges_after: Stamp,
+    /// The changes of the next message.
+    pub(super) changes: Vec<v1::AccountChange>,
+    /// Their size.
+    pub(super) bytes: usize,
+    /// All changes before this time have been read.
+    pub(super) complete: Millis,
+}
+
+impl Feed {
+    /// Reads a little more in this view, which includes all entries up to `applied`.
+    pub(super) fn step(&mut self, view: &Arc<dyn View>, applied: u64) -> Result<Step, EngineError> {
+        let log = ChangeLog::open(&**view, SHARD, applied)?;
+        if self.position.index < log.kept().start {
+            return Ok(Step::Expired);
+        }
+        if !self.read_changes(&log, view)? {
+            return Ok(Step::Behind);
+        }
+        if self.position.accounts.is_complete() {
+            return Ok(Step::CaughtUp);
+        }
+        self.read_accounts(view)?;
+        Ok(Step::Behind)
+    }
+
+    /// Reads the next changes. Returns whether these were the last ones.
+    fn read_changes(&mut self, log: &ChangeLog<'_>, view: &Arc<dyn View>) -> Result<bool, EngineError> {
+        let next = log.changes_from(self.position.index, self.position.sequence);
+        let found = next.take(ROWS_PER_STEP).collect::<Result<Vec<_>, _>>()?;
+        let were_last = found.len() < ROWS_PER_STEP;
+        let accounts = self.accounts_of(&found, &RowView::new(view.clone(), self.realm.clone()))?;
+        for row in found {
+            if self.is_full() {
+                return Ok(false);
+            }
+            self.position.index = row.index;
+            self.position.sequence = row.sequence + 1;
+            self.complete = if planted!("complete-time-ahead-of-changes") {
+                log.state.stamp.millis()
+            } else {
+                row.event.stamp.millis()
+            };
+            let account = accounts.get(&row.event.value.account);
+            // Any state passes a filter that names none.
+            let state = account.map_or(AccountState::Active, Account::state);
+            if self.follows(&row) && self.filter.has_change(&row.event.value, state) {
+                self.add(to_message(&self.realm.value.id, row, account), account, view)?;
+            } else if self.is_needed_purge(&row) {
+                self.purges_after = row.event.stamp;
+            }
+        }
+        if were_last {
+            self.position.index = log.applied + 1;
+            self.position.sequence = 0;
+            self.complete = log.state.stamp.millis();
+        }
+        Ok(were_last)
+    }
+
+    /// The accounts of these changes, as they are now. Reading them takes most of the time of a
+    /// step, so an account on which nothing depends is left out.
+    fn accounts_of(
+        &self,
+        changes: &[ChangeRow],
+        rows: &RowView,
+    ) -> Result<BTreeMap<AccountId, Account>, EngineError> {
+        let needs_all = self.include_accounts || !self.filter.states.is_empty();
+        let needed = changes
+            .iter()
+            .filter(|change| needs_all || self.depends_on_account(&change.event.value))
+            .filter(|change| self.follows(change));
+        let ids: BTreeSet<AccountId> = needed.map(|change| change.event.value.account.clone()).collect();
+        let ids = Vec::from_iter(ids);
+        let found = rows.accounts(&ids)?;
+        let accounts = ids.into_iter().zip(found);
+        let accounts = accounts.filter_map(|(id, account)| Some((id, account?.value)));
+        // The reason of a merge is hidden once the survivor is purged.
+        accounts
+            .map(|(id, account)| Ok((id, note_survivor(rows, account)?)))
+            .collect()
+    }
+
+    /// Whether a purge hides a part of the change.
+    fn depends_on_account(&self, change: &ChangeEvent) -> bool {
+        !change.actor.reason.is_empty() || (self.filter.items && !change.items.is_empty())
+    }
+
+    /// Whether the change is one of this realm, its account has been delivered, and it is not older
+    /// than the stream's beginning.
+    fn follows(&self, change: &ChangeRow) -> bool {
+        let realm = &self.realm.value;
+        let delivered = match &self.position.accounts {
+            Delivered::All => true,
+            Delivered::Since(time) => change.event.stamp.millis() >= *time,
+            Delivered::Through(_) => !self.is_still_to_come(&change.event.value.account),
+        };
+        // Otherwise a purge during its snapshot would leave a gap in what a consumer acknowledges.
+        let comes_early =
+            self.is_registered && !self.position.accounts.is_complete() && self.is_needed_purge(change);
+        change.realm == realm.number && (delivered || comes_early)
+    }
+
+    /// Whether a snapshot replaces every account in the consumer's copy: the purged and merged
+    /// ones, and the survivors of undone merges.
+    pub(super) fn shows_tombstones(&self) -> bool {
+        use AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
+        let states = [Active, Suspended, PendingDeletion, Deleted, Merged];
+        self.include_accounts && states.into_iter().all(|state| self.filter.has_state(state))
+    }
+
+    /// Whether the change is a purge in this realm that the rest of the snapshot will not show. A
+    /// merge and its undoing count too: they take a person's data out of an account for which that
+    /// person's purge has no event.
+    fn is_needed_purge(&self, change: &ChangeRow) -> bool {
+        let event = &change.event.value;
+        matches!(
+            event.kind,
+            ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone
+        ) && change.realm == self.realm.value.number
+            && !(self.shows_tombstones() && self.is_still_to_come(&event.account))
+    }
+
+    /// Whether the snapshot has yet to reach this account.
+    fn is_still_to_come(&self, account: &AccountId) -> bool {
+        let key = |account: &AccountId| schema::account::key(&self.realm.value, account);
+        match &self.position.accounts {
+            Delivered::All | Delivered::Since(_) => false,
+            Delivered::Through(last) => last.as_ref().is_none_or(|last| key(account) > key(last)),
+        }
+    }
+
+    /// Reads the next accounts of the snapshot.
+    fn read_accounts(&mut self, view: &Arc<dyn View>) -> Result<(), EngineError> {
+        let realm = self.realm.clone();
+        let last = match &self.position.accounts {
+            Delivered::All | Delivered::Since(_) => return Ok(()),
+            Delivered::Through(last) => last.clone(),
+        };
+        let mut rows = schema::account::accounts_after(&**view, &realm.value, last.as_ref());
+        for _ in 0..ROWS_PER_STEP {
+            if self.is_full() {
+                return Ok(());
+            }
+            let Some(row) = rows.next().transpose()? else {
+                self.position.accounts = Delivered::All;
+                if planted!("last-change-repeated-after-snapshot") {
+                    self.position.index -= 1;
+                }
+                return Ok(());
+            };
+            let account = row.value;
+            self.position.accounts = Delivered::Through(Some(account.id.clone()));
+            if self.filter.has_state(account.state()) {
+                self.add(
+                    changes::snapshot_to_message(&realm.value.id, &account),
+                    Some(&account),
+                    view,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        mut change: v1::AccountChange,
+        account: Option<&Account>,
+        view: &Arc<dyn View>,
+    ) -> Result<(), EngineError> {
+        if let Some((secrets, account)) = self.secrets.as_ref().zip(account) {
+            change.secrets = Some(secrets.of(view, &account.id)?);
+        }
+        if self.include_accounts {
+            change.account =
+                account.map(|account| accounts::to_message(&self.realm.value.id, account.clone()));
+        }
+        self.bytes += change.encoded_len();
+        self.changes.push(change);
+        Ok(())
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= MESSAGE_BYTES
+    }
+
+    /// Removes the keys of items that the caller may not read, by the realm's current rules.
+    fn hide_forbidden_keys(&mut self, shard: &Shard) {
+        let realm = realms::by_number(shard, &shard.group.view(), self.realm.value.number).ok();
+        let may_read = |name: &str| {
+            realm.as_ref().is_some_and(|realm| {
+                collections::require(shard, &self.caller, &realm.value, name, Use::Read).is_ok()
+            })
+        };
+        for change in &mut self.changes {
+            change.items.retain(|item| may_read(&item.collection));
+        }
+    }
+
+    /// Takes the next message.
+    pub(super) fn message(&mut self, shard: &Shard) -> v1::WatchAccountsResponse {
+        if self.filter.items {
+            self.hide_forbidden_keys(shard);
+        }
+        let sight = Sight::of(shard, &self.caller, Some(&self.realm.value.id));
+        self.changes
+            .iter_mut()
+            .for_each(|change| sight.limit_change(change));
+        let cursor = Cursor {
+            cluster: shard.node.token_cluster(),
+            realm: self.realm.value.number,
+            shard: SHARD,
+            purges_after: self.purges_after,
+            position: self.position.clone(),
+        };
+        let has_all_accounts = self.position.accounts.is_complete();
+        self.bytes = 0;
+        v1::WatchAccountsResponse {
+            changes: std::mem::take(&mut self.changes),
+            cursor: cursor.encode(&self.filter),
+            complete_time: has_all_accounts.then(|| time::timestamp(self.complete)),
+            from_leader: shard.leadership().is_me,
+            cluster_id: shard.node.cluster_id().to_string(),
+        }
+    }
+}

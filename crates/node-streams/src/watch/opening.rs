@@ -1,0 +1,193 @@
+//! Where a stream of changes begins, and which realm it follows.
+
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::call::Call;
+use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::reads::FreshView;
+use holdfast_node_shard::{SHARD, Shard};
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::change::ChangeLog;
+use holdfast_storage::schema::consumer;
+use holdfast_types::{
+    Delivered, FieldViolation, Millis, Realm, RealmId, RealmNumber, Rejection, Role, Stamp, StreamPosition,
+};
+use holdfast_wire::convert::changes::{CURSOR_FIELD, Filter, Start, TOKEN_FIELD, WatchAccounts};
+use holdfast_wire::status::{Problem, Reason};
+
+use super::feed::Feed;
+use crate::secrets::Secrets;
+
+/// What a stream sends first.
+pub(super) enum First {
+    Changes(Box<Feed>),
+    /// Its realm is purged.
+    Ending(StreamPosition),
+}
+
+/// What a stream follows, from its start to its end.
+pub(super) struct Followed {
+    name: RealmId,
+    number: RealmNumber,
+    pub(super) filter: Filter,
+    pub(super) include_accounts: bool,
+    pub(super) consumer: String,
+}
+
+impl Followed {
+    /// Checks a request against this view.
+    pub(super) fn open(
+        shard: &Shard,
+        fresh: &FreshView,
+        watch: WatchAccounts,
+        call: &Call,
+    ) -> Result<(First, Self), Failure> {
+        let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+        let cursor = match &watch.start {
+            Start::Cursor(cursor) => Some(cursor.clone()),
+            _ => None,
+        };
+        let meant = (&watch.realm, cursor.as_ref().map(|cursor| cursor.realm));
+        let known = Known::find(shard, &fresh.view, meant, (&call.caller, &[Role::Pipeline]))?;
+        let number = known.number();
+        let is_registered = !watch.consumer.is_empty()
+            && consumer::read(&*fresh.view, number, &watch.consumer)
+                .map_err(unreadable)?
+                .stamp
+                .is_some();
+        if let Some(cursor) = &cursor {
+            let belongs =
+                (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.token_cluster(), SHARD, number);
+            check_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
+        } else if !is_registered {
+            // A deleted realm serves only those that have a copy to empty.
+            known.require_in_use()?;
+        }
+        let followed = Followed {
+            name: watch.realm,
+            number,
+            filter: watch.filter.clone(),
+            include_accounts: watch.include_accounts,
+            consumer: watch.consumer,
+        };
+        let Known::Present(realm) = known else {
+            let begun = cursor
+                .map(|cursor| cursor.position)
+                .filter(StreamPosition::is_ending);
+            let position = begun.unwrap_or(StreamPosition::ending(fresh.index + 1, Delivered::Through(None)));
+            return Ok((First::Ending(position), followed));
+        };
+        let mut feed = Box::new(Feed {
+            position: first_position(shard, fresh, &realm.value, watch.start)?,
+            secrets: watch
+                .include_secrets
+                .then(|| Secrets::open(shard, &realm, &call.caller))
+                .transpose()?,
+            realm,
+            caller: call.caller.clone(),
+            filter: watch.filter,
+            include_accounts: watch.include_accounts,
+            is_registered,
+            purges_after: cursor.as_ref().map_or(Stamp(0), |cursor| cursor.purges_after),
+            changes: Vec::new(),
+            bytes: 0,
+            complete: Millis(0),
+        });
+        // A resumed snapshot may ask for less than its first stream did.
+        let lacks_earlier_purges = match feed.position.accounts.is_complete() {
+            true => cursor.is_none(),
+            false => !feed.shows_tombstones() && feed.purges_after.millis() == Millis(0),
+        };
+        if lacks_earlier_purges {
+            let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
+            feed.purges_after = log
+                .stamp_before(feed.position.index, feed.position.sequence)
+                .map_err(unreadable)?;
+        }
+        Ok((First::Changes(feed), followed))
+    }
+
+    /// The realm as it is now, if the caller may still follow it.
+    pub(super) fn realm(&self, shard: &Shard, call: &Call) -> Result<Known, Failure> {
+        let meant = (&self.name, Some(self.number));
+        Known::find(
+            shard,
+            &shard.group.view(),
+            meant,
+            (&call.caller, &[Role::Pipeline]),
+        )
+    }
+}
+
+/// The position at which a stream begins, if all changes after it are still kept.
+fn first_position(
+    shard: &Shard,
+    fresh: &FreshView,
+    realm: &Realm,
+    start: Start,
+) -> Result<StreamPosition, Failure> {
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
+    let with = |index: u64, accounts| StreamPosition {
+        index,
+        sequence: 0,
+        accounts,
+    };
+    let next = fresh.index + 1;
+    let position = match start {
+        Start::Now => with(next, Delivered::All),
+        Start::Snapshot => with(next, Delivered::Through(None)),
+        Start::Time(time) => {
+            if time < log.complete_from().map_err(unreadable)? {
+                return Err(expired(shard, &log));
+            }
+            let first = shard
+                .look(holdfast_storage::schema::clock::corrections)?
+                .stamp_at(time);
+            match log.first_at(first).map_err(unreadable)? {
+                Some(place) => StreamPosition {
+                    sequence: place.sequence,
+                    ..with(place.index, Delivered::All)
+                },
+                // The time may be in the future, if only because the caller's clock is ahead.
+                None => with(next, Delivered::Since(time)),
+            }
+        }
+        Start::Token(token) => {
+            let belongs = token.cluster == shard.node.token_cluster()
+                && token.shard == SHARD
+                && token.realm == realm.number;
+            check_origin(TOKEN_FIELD, belongs, token.index < next)?;
+            with(token.index + 1, Delivered::All)
+        }
+        Start::Cursor(cursor) => cursor.position,
+    };
+    if position.index < log.kept().start {
+        return Err(expired(shard, &log));
+    }
+    Ok(position)
+}
+
+/// Fails if a cursor or token was not issued by this cluster for this realm, or if it is ahead of
+/// the cluster's log.
+fn check_origin(field: &str, belongs: bool, reached: bool) -> Result<(), Rejection> {
+    let wrong = if !belongs {
+        "belongs to another cluster or realm"
+    } else if !reached {
+        "is ahead of this cluster, which was restored from an older copy; begin with a snapshot"
+    } else {
+        return Ok(());
+    };
+    Err(Rejection::Invalid(vec![FieldViolation::new(field, wrong)]))
+}
+
+/// The failure of a stream whose next changes may have been deleted.
+pub(super) fn expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
+    let oldest = match log.complete_from() {
+        Ok(oldest) => oldest,
+        Err(error) => return shard.stop_on_unreadable_row(&error),
+    };
+    let why = "the next changes of this stream are no longer kept; begin a new one with a snapshot";
+    Problem::new(Reason::CursorExpired, why)
+        .fact("oldest_time_ms", oldest.0)
+        .into()
+}

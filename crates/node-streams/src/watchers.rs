@@ -1,0 +1,166 @@
+//! The named consumers of changes that this node serves, for metrics and status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node_base::metric_definitions::{WATCH_LAG_SECONDS, WATCH_STREAMS};
+use holdfast_types::Millis;
+use parking_lot::{Mutex, MutexGuard};
+
+/// Maximum number of names in the metrics. A series stays until the process ends, and callers
+/// choose the names.
+const NAMES_MAX: usize = 100;
+/// The name in the metrics of all further consumers.
+const OTHERS: &str = "others";
+
+/// All streams with a named consumer.
+#[derive(Debug, Clone, Default)]
+pub struct Watchers(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    streams: BTreeMap<u64, Watched>,
+    /// The number of the next stream.
+    next: u64,
+    /// Names that are in the metrics.
+    series: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+struct Watched {
+    consumer: String,
+    /// All changes before this time were sent.
+    complete: Millis,
+}
+
+/// One stream. Dropping it removes it from the metrics and the status.
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    watchers: Watchers,
+    stream: u64,
+}
+
+impl Watchers {
+    /// Adds a stream. `complete`: all changes before this time were sent. `None` if the consumer
+    /// has no name.
+    pub(crate) fn begin(&self, consumer: &str, complete: Millis) -> Option<Watcher> {
+        if consumer.is_empty() {
+            return None;
+        }
+        let mut state = self.lock();
+        let stream = state.next;
+        state.next += 1;
+        let watched = Watched {
+            consumer: consumer.to_owned(),
+            complete,
+        };
+        state.streams.insert(stream, watched);
+        Some(Watcher {
+            watchers: self.clone(),
+            stream,
+        })
+    }
+
+    /// How far each consumer is behind the log clock. Of several streams of one consumer, the one
+    /// that is furthest behind counts.
+    pub fn lags(&self, log_clock: Millis) -> BTreeMap<String, Duration> {
+        let mut lags = BTreeMap::new();
+        for Watched { consumer, complete } in self.lock().streams.values() {
+            let lag = Duration::from_millis(log_clock.0.saturating_sub(complete.0));
+            let longest = lags.entry(consumer.clone()).or_insert(lag);
+            *longest = lag.max(*longest);
+        }
+        lags
+    }
+
+    /// Sets the gauges. A consumer that has left this node has no streams and no lag.
+    pub fn record(&self, log_clock: Millis) {
+        let lags = self.lags(log_clock);
+        let mut state = self.lock();
+        for name in lags.keys() {
+            if state.series.len() < NAMES_MAX {
+                state.series.insert(name.clone());
+            }
+        }
+        let mut shown: BTreeMap<&str, (u32, Duration)> = BTreeMap::new();
+        for name in &state.series {
+            shown.insert(name, Default::default());
+        }
+        if state.series.len() == NAMES_MAX {
+            shown.insert(OTHERS, Default::default());
+        }
+        for Watched { consumer, .. } in state.streams.values() {
+            let name = match state.series.get(consumer) {
+                Some(name) => name.as_str(),
+                None => OTHERS,
+            };
+            let (streams, lag) = shown.entry(name).or_default();
+            *streams += 1;
+            *lag = lags.get(consumer).copied().unwrap_or_default().max(*lag);
+        }
+        for (name, (streams, lag)) in shown {
+            metrics::gauge!(WATCH_STREAMS, "consumer" => name.to_owned()).set(f64::from(streams));
+            metrics::gauge!(WATCH_LAG_SECONDS, "consumer" => name.to_owned()).set(lag.as_secs_f64());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock()
+    }
+}
+
+impl Watcher {
+    /// Records that all changes before this time were sent.
+    pub(crate) fn complete(&self, time: Millis) {
+        if let Some(watched) = self.watchers.lock().streams.get_mut(&self.stream) {
+            watched.complete = time;
+        }
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.watchers.lock().streams.remove(&self.stream);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_stream_of_a_consumer_counts() {
+        let watchers = Watchers::default();
+        assert!(watchers.begin("", Millis(1)).is_none());
+        let slow = watchers.begin("lake", Millis(1_000));
+        let fast = watchers.begin("lake", Millis(1_000)).unwrap();
+        fast.complete(Millis(9_000));
+        let lag = || watchers.lags(Millis(10_000)).get("lake").copied();
+        assert_eq!(lag(), Some(Duration::from_secs(9)));
+        drop(slow);
+        assert_eq!(lag(), Some(Duration::from_secs(1)));
+        watchers.record(Millis(10_000));
+        drop(fast);
+        assert_eq!(lag(), None);
+        watchers.record(Millis(10_000));
+    }
+
+    #[cfg(not(madsim))]
+    #[test]
+    fn further_consumers_that_have_left_are_not_counted() {
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        let watchers = Watchers::default();
+        let streams: Vec<_> = (0..=NAMES_MAX)
+            .map(|at| watchers.begin(&format!("consumer-{at}"), Millis(1)))
+            .collect();
+        let others = |count| format!("\nholdfast_watch_streams{{consumer=\"others\"}} {count}\n");
+        metrics::with_local_recorder(&recorder, || watchers.record(Millis(1)));
+        let before = recorder.handle().render();
+        assert!(before.contains(&others(1)), "{before}");
+        drop(streams);
+        metrics::with_local_recorder(&recorder, || watchers.record(Millis(1)));
+        let after = recorder.handle().render();
+        assert!(after.contains(&others(0)), "{after}");
+    }
+}

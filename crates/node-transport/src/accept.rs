@@ -1,0 +1,316 @@
+//! How connections are accepted, how many a port may have, and when a silent one is closed.
+//!
+//! Each open connection takes a file descriptor, even if it is useless. So a port has a maximum
+//! number of connections. One more is closed immediately, and its client goes to another node. A
+//! connection that sends nothing at first is closed soon. One that falls silent later is dead:
+//! HTTP/2 pings are sent often enough to hear from a living client, even if it has no requests.
+//! HTTP/1.1 has no pings, so its clients may be silent while they wait for an answer.
+//!
+//! When the process has no file descriptors left, accepting pauses and then continues. Meanwhile,
+//! connected clients are served, and some of them will leave.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use holdfast_node_base::metric_definitions::{
+    ACCEPT_ERRORS_TOTAL, CONNECTIONS_REFUSED_TOTAL, CONNECTIONS_SILENT_TOTAL,
+};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep};
+use tonic::write_coalescing::Gathered;
+
+use super::buffers::{Buffers, Pool};
+
+/// The pause after an accept that failed.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// How much the kernel keeps of what a client does not read yet. By default it keeps megabytes for
+/// each connection, which no pool counts, but a container does.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
+
+/// How long a connection may be silent.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Patience {
+    /// How long it may be silent before its first byte.
+    pub(super) first: Duration,
+    /// How long it may be silent later.
+    pub(super) silence: Duration,
+}
+
+/// The incoming connections of one port.
+pub(super) struct Connections {
+    socket: TcpListener,
+    port: &'static str,
+    places: Arc<Semaphore>,
+    patience: Patience,
+    pool: Arc<Pool>,
+    /// Whether the last accept failed. Only the first of several failures in a row is logged.
+    failing: bool,
+}
+
+impl Connections {
+    pub(super) fn new(
+        socket: TcpListener,
+        port: &'static str,
+        connections_max: usize,
+        patience: Patience,
+        pool: Arc<Pool>,
+    ) -> Self {
+        Connections {
+            socket,
+            port,
+            places: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
+            patience,
+            pool,
+            failing: false,
+        }
+    }
+
+    /// The next connection. If accepting one fails, it waits for the next one.
+    pub(super) async fn next(&mut self) -> (Connection, SocketAddr) {
+        loop {
+            let (stream, from) = match self.socket.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    self.failed(&error).await;
+                    continue;
+                }
+            };
+            self.failing = false;
+            let Ok(place) = self.places.clone().try_acquire_owned() else {
+                metrics::counter!(CONNECTIONS_REFUSED_TOTAL, "port" => self.port).increment(1);
+                continue;
+            };
+            // If the connection is already broken, reading it will return an error.
+            let _ = stream.set_nodelay(true);
+            #[cfg(target_os = "linux")]
+            let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+            return (Connection::new(stream, place, self), from);
+        }
+    }
+
+    async fn failed(&mut self, error: &io::Error) {
+        metrics::counter!(ACCEPT_ERRORS_TOTAL, "port" => self.port).increment(1);
+        // The client left before it was served.
+        if matches!(
+            error.kind(),
+            io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
+        ) {
+            return;
+        }
+        if !self.failing {
+            tracing::warn!(
+                %error, port = self.port,
+                "connections cannot be accepted at the moment; if the process has too many open files, raise the limit \
+                 (ulimit -n) or lower limits.max_connections"
+            );
+        }
+        self.failing = true;
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// A connection that counts towards the maximum of its port. It is closed if it is silent for too
+/// long, or if its port needs the memory that it holds.
+pub(super) struct Connection {
+    stream: Gathered<TcpStream>,
+    pub(super) port: &'static str,
+    silence: Duration,
+    /// The time at which it is closed if nothing arrives until then. The timer may be set to an
+    /// earlier time. When it fires, it is set again.
+    pub(super) due: Instant,
+    timer: Pin<Box<Sleep>>,
+    pub(super) calls: Calls,
+    pub(super) buffers: Arc<Buffers>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Connection {
+    fn new(stream: TcpStream, place: OwnedSemaphorePermit, of: &Connections) -> Self {
+        let due = Instant::now() + of.patience.first;
+        Connection {
+            stream: Gathered::new(stream),
+            port: of.port,
+            silence: of.patience.silence,
+            due,
+            timer: Box::pin(tokio::time::sleep_until(due)),
+            calls: Calls::default(),
+            buffers: of.pool.connect(),
+            _place: place,
+        }
+    }
+
+    /// The socket, to look at what arrives without reading it.
+    pub(super) fn socket(&self) -> &TcpStream {
+        self.stream.get_ref()
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        this.buffers.check_open(context.waker())?;
+        if let Poll::Ready(read) = Pin::new(&mut this.stream).poll_read(context, buffer) {
+            this.due = Instant::now() + this.silence;
+            return Poll::Ready(read);
+        }
+        while this.timer.as_mut().poll(context).is_ready() {
+            if this.due <= Instant::now() && this.calls.are_waiting() {
+                this.due = Instant::now() + this.silence;
+            }
+            if this.due <= Instant::now() {
+                metrics::counter!(CONNECTIONS_SILENT_TOTAL, "port" => this.port).increment(1);
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            this.timer.as_mut().reset(this.due);
+        }
+        Poll::Pending
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        if written.is_pending() {
+            // HTTP does not read while it cannot write.
+            self.buffers.check_open(context.waker())?;
+        }
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// The number of calls on a connection that wait for their answers.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Calls(Arc<AtomicUsize>);
+
+impl Calls {
+    /// Counts a call until the result is dropped.
+    pub(super) fn wait(&self) -> Waiting {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Waiting(self.clone())
+    }
+
+    fn are_waiting(&self) -> bool {
+        self.0.load(Ordering::Relaxed) > 0
+    }
+}
+
+/// A call that waits for its answer.
+pub(super) struct Waiting(Calls);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    const SHORT: Patience = Patience {
+        first: Duration::from_millis(50),
+        silence: Duration::from_millis(200),
+    };
+
+    async fn port(connections_max: usize, patience: Patience) -> (Connections, SocketAddr) {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        (
+            Connections::new(
+                socket,
+                "test",
+                connections_max,
+                patience,
+                Pool::new("test", 1 << 20),
+            ),
+            address,
+        )
+    }
+
+    #[tokio::test]
+    async fn silent_connections_are_closed() {
+        let (mut connections, address) = port(8, SHORT).await;
+        let _silent = TcpStream::connect(address).await.unwrap();
+        let (mut connection, _) = connections.next().await;
+        let error = connection.read_u8().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+
+        let mut speaking = TcpStream::connect(address).await.unwrap();
+        let (mut connection, _) = connections.next().await;
+        speaking.write_u8(7).await.unwrap();
+        assert_eq!(connection.read_u8().await.unwrap(), 7);
+        // Longer than the first byte may take, and not too long for a connection that has spoken.
+        let from = Instant::now();
+        let error = connection.read_u8().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        assert!(from.elapsed() >= SHORT.silence - Duration::from_millis(20));
+    }
+
+    #[tokio::test]
+    async fn a_client_may_be_silent_while_it_waits_for_an_answer() {
+        let (mut connections, address) = port(8, SHORT).await;
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let (mut connection, _) = connections.next().await;
+        client.write_u8(7).await.unwrap();
+        assert_eq!(connection.read_u8().await.unwrap(), 7);
+        let waiting = connection.calls.wait();
+        let closed = tokio::time::timeout(SHORT.silence * 3, connection.read_u8()).await;
+        assert!(closed.is_err(), "its call has not been answered");
+        drop(waiting);
+        let error = connection.read_u8().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_full_port_closes_new_connections_until_another_ends() {
+        let long = Patience {
+            first: Duration::from_secs(60),
+            silence: Duration::from_secs(60),
+        };
+        let (mut connections, address) = port(1, long).await;
+        let _inside = TcpStream::connect(address).await.unwrap();
+        let (held, _) = connections.next().await;
+        let mut outside = TcpStream::connect(address).await.unwrap();
+        let refused = tokio::time::timeout(Duration::from_millis(200), connections.next()).await;
+        assert!(refused.is_err(), "the only connection that is allowed is in use");
+        assert_eq!(outside.read(&mut [0]).await.unwrap_or(0), 0, "closed");
+        drop(held);
+        let _next = TcpStream::connect(address).await.unwrap();
+        let (_connection, _) = connections.next().await;
+    }
+}

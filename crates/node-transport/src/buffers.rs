@@ -1,0 +1,136 @@
+//! The memory of requests that are arriving, and of answers that their callers have not read.
+//!
+//! A caller decides how long these bytes stay, so each port counts them in a [`Pool`]. A request
+//! counts until its method has it ([`arriving`]). An answer counts until HTTP has passed it to the
+//! connection ([`leaving`]). This layer lies around all others, so it sees the bytes as they
+//! travel, whatever the method and the protocol. While the pool has room, a caller may be as slow
+//! as it likes. [`pool`] says who gives way when it has none.
+//!
+//! The ports share no pool, so clients cannot take the memory of operators or of Raft.
+
+mod arriving;
+mod heads;
+mod holder;
+mod leaving;
+mod pool;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use tonic::Extensions;
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::{Request, Response};
+use tower_layer::Layer;
+
+use self::arriving::Arriving;
+pub(super) use self::arriving::WINDOW_BYTES;
+pub use self::holder::Charge;
+use self::holder::{Holder, Size};
+pub(super) use self::leaving::counted;
+pub(super) use self::pool::{Buffers, Pool};
+use super::connect_protocol::is_served_as_grpc;
+use super::ready_connection::Client;
+
+/// How a call is made, and so how it is told of an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Grpc,
+    Http,
+}
+
+/// Puts [`Counting`] around all services of a port.
+#[derive(Debug, Clone, Copy)]
+pub struct CountingLayer {
+    /// The largest message of a client, bytes. `None` on the peer port, which serves only gRPC.
+    pub(super) message_bytes_max: Option<usize>,
+}
+
+impl<S> Layer<S> for CountingLayer {
+    type Service = Counting<S>;
+
+    fn layer(&self, inner: S) -> Counting<S> {
+        Counting {
+            inner,
+            message_bytes_max: self.message_bytes_max,
+        }
+    }
+}
+
+/// Services whose requests and answers count in the pool of their port.
+#[derive(Debug, Clone)]
+pub struct Counting<S> {
+    inner: S,
+    message_bytes_max: Option<usize>,
+}
+
+impl<S> Service<Request<Body>> for Counting<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let buffers = buffers_of(request.extensions()).clone();
+        buffers.heads.taken();
+        let bytes_max = self.message_bytes_max;
+        let protocol = if bytes_max.is_none() || is_served_as_grpc(&request) {
+            Protocol::Grpc
+        } else {
+            Protocol::Http
+        };
+        let request = request.map(|body| Body::new(Arriving::new(body, &buffers, protocol, bytes_max)));
+        let answer = self.inner.call(request);
+        answer
+            .map_ok(move |response| counted(response, &buffers, protocol))
+            .boxed()
+    }
+}
+
+fn buffers_of(extensions: &Extensions) -> &Arc<Buffers> {
+    let client = extensions.get::<Client>();
+    &client.expect("each request comes over a connection").buffers
+}
+
+/// The answers that a stream makes without waiting for its caller. They count from then on, and are
+/// dropped with the stream if it is cut off.
+#[derive(Clone)]
+pub struct Backlog(Arc<Holder>);
+
+impl Backlog {
+    /// The backlog of the call with these extensions.
+    pub fn of(extensions: &Extensions) -> Self {
+        Backlog(Holder::new(buffers_of(extensions)))
+    }
+
+    /// Counts an answer until the result is dropped. `None`: there is no room. A small answer may
+    /// use the reserve, however large the others in the stream are.
+    pub fn room_for(&self, bytes: usize, is_small: bool) -> Option<Charge> {
+        let size = if is_small { Size::Small } else { Size::Large };
+        let mut charge = Charge::new(&self.0);
+        if charge.grow_to(bytes, size) {
+            return Some(charge);
+        }
+        self.0.buffers.pool.count_refusal();
+        None
+    }
+
+    /// Makes this the backlog of `response`.
+    pub fn attach<T>(self, mut response: tonic::Response<T>) -> tonic::Response<T> {
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,224 @@
+//! The body of a request, which counts while it arrives.
+//!
+//! A message counts with its announced length, because its reader takes that much memory at once. A
+//! small request that has already arrived is not counted at all.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use holdfast_wire::status::{Problem, Reason};
+use http_body::{Body as _, Frame, SizeHint};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::holder::{CALL_BYTES, Charge, Holder, Size};
+use super::{Buffers, Protocol};
+use crate::connect_protocol::PREFIX;
+
+/// How much a client may send on a connection of HTTP/2 before the node has read it.
+pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
+
+/// A request's body that fails with OVERLOADED if it has to give way.
+pub(super) struct Arriving {
+    body: Body,
+    buffers: Arc<Buffers>,
+    messages: Messages,
+    holder: Option<Arc<Holder>>,
+    /// Whether the holder knows that this waits for the caller.
+    is_waiting: bool,
+    /// What is read after the error is thrown away, so it does not count.
+    has_failed: bool,
+}
+
+impl Arriving {
+    /// `bytes_max`: the largest message of a client. `None` for other nodes.
+    pub(super) fn new(
+        body: Body,
+        buffers: &Arc<Buffers>,
+        protocol: Protocol,
+        bytes_max: Option<usize>,
+    ) -> Self {
+        let messages = Messages {
+            protocol,
+            bytes_max,
+            largest: usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX),
+            arrived: 0,
+            length: 0,
+            first: None,
+            is_stream: false,
+            has_ended_one: false,
+        };
+        Arriving {
+            body,
+            buffers: buffers.clone(),
+            messages,
+            holder: None,
+            is_waiting: false,
+            has_failed: false,
+        }
+    }
+
+    /// Counts `bytes` for this request. Returns whether it may go on.
+    fn hold(&mut self, bytes: usize, context: &Context<'_>) -> bool {
+        let holder = self.holder.get_or_insert_with(|| Holder::new(&self.buffers));
+        let mut content = holder.content.lock();
+        let Some(content) = content.as_mut() else {
+            return false;
+        };
+        content.task = Some(context.waker().clone());
+        let charge = content.charge.get_or_insert_with(|| Charge::new(holder));
+        let fits = charge.grow_to(bytes, Size::of(bytes));
+        if !fits {
+            self.buffers.pool.count_refusal();
+        }
+        fits
+    }
+
+    fn wait(&mut self, context: &Context<'_>) -> bool {
+        // A unary call keeps its decoded message while it waits for the end of the request.
+        let bytes = self.messages.bytes() + self.messages.first.unwrap_or(0);
+        if !self.hold(bytes, context) {
+            return false;
+        }
+        if let Some(holder) = &self.holder {
+            if std::mem::take(&mut self.messages.has_ended_one) {
+                holder.begin_message();
+            }
+            if !std::mem::replace(&mut self.is_waiting, true) {
+                holder.begin_wait();
+            }
+        }
+        true
+    }
+
+    fn receive(&mut self, data: &[u8], context: &Context<'_>) -> bool {
+        self.buffers.heads.taken();
+        self.messages.read(data);
+        if let Some(holder) = &self.holder {
+            holder.moved(data.len());
+        }
+        let bytes = self.messages.bytes();
+        Size::of(bytes) == Size::Small || self.hold(bytes, context)
+    }
+
+    fn fail(&mut self) -> Status {
+        self.has_failed = true;
+        if let Some(holder) = self.holder.take() {
+            holder.end();
+        }
+        let why = "this node has no memory left for requests that are still arriving; back off, and send the \
+                   request again without a pause";
+        Problem::new(Reason::Overloaded, why).of_request_id().to_status()
+    }
+}
+
+impl http_body::Body for Arriving {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let this = &mut *self;
+        let polled = Pin::new(&mut this.body).poll_frame(context);
+        if this.has_failed {
+            // Otherwise the rest would count as the head of the next request.
+            this.buffers.heads.taken();
+            return polled;
+        }
+        if polled.is_ready()
+            && let Some(holder) = &this.holder
+            && std::mem::take(&mut this.is_waiting)
+        {
+            holder.end_wait();
+        }
+        let may_go_on = match &polled {
+            Poll::Pending => this.wait(context),
+            Poll::Ready(Some(Ok(frame))) => frame.data_ref().is_none_or(|data| this.receive(data, context)),
+            Poll::Ready(_) => true,
+        };
+        if may_go_on {
+            polled
+        } else {
+            Poll::Ready(Some(Err(this.fail())))
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Arriving {
+    fn drop(&mut self) {
+        if let Some(holder) = &self.holder {
+            holder.end();
+        }
+    }
+}
+
+/// Follows the messages of a request, to know how much memory its reader has.
+struct Messages {
+    protocol: Protocol,
+    bytes_max: Option<usize>,
+    /// The reader keeps the buffer of the largest message.
+    largest: usize,
+    /// The bytes of the current message that have arrived, with its prefix.
+    arrived: usize,
+    /// The length in that prefix, as far as it has arrived.
+    length: usize,
+    /// The length of the first message, once it is complete.
+    first: Option<usize>,
+    /// Whether a second message has begun.
+    is_stream: bool,
+    /// Whether a message was completed since the last wait.
+    has_ended_one: bool,
+}
+
+impl Messages {
+    fn read(&mut self, mut data: &[u8]) {
+        if self.protocol == Protocol::Http {
+            self.arrived += data.len();
+            self.largest = self.largest.max(self.arrived);
+            return;
+        }
+        while let Some(byte) = data.first() {
+            self.is_stream |= self.first.is_some();
+            let taken = match self.arrived {
+                // Whether the message is compressed.
+                0 => 1,
+                1..PREFIX => {
+                    self.length = (self.length << 8) | usize::from(*byte);
+                    1
+                }
+                _ => data.len().min(self.length - (self.arrived - PREFIX)),
+            };
+            self.arrived += taken;
+            data = &data[taken..];
+            if self.arrived >= PREFIX {
+                self.largest = self.largest.max(self.length);
+                if self.arrived - PREFIX == self.length {
+                    self.first.get_or_insert(self.length);
+                    (self.arrived, self.length, self.has_ended_one) = (0, 0, true);
+                }
+            }
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let Some(bytes_max) = self.bytes_max else {
+            return self.largest.saturating_add(CALL_BYTES);
+        };
+        // While a method does not read its stream, the client can fill the window of HTTP/2.
+        let window = if self.is_stream { WINDOW_BYTES as usize } else { 0 };
+        // A larger message is not kept.
+        CALL_BYTES + self.largest.min(bytes_max) + window
+    }
+}

@@ -1,0 +1,227 @@
+//! The body of an answer, which counts until HTTP has passed it to the connection.
+//!
+//! HTTP gives back nothing that it has taken, and takes a whole message even if the caller reads
+//! none of it. So it gets copies of small pieces, and the rest stays where it can be dropped. Each
+//! piece counts until HTTP drops it, which also shows that the caller reads.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use futures::FutureExt;
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, Response};
+
+use super::holder::{CALL_BYTES, Charge, Content, Holder, Size};
+use super::{Backlog, Buffers, Protocol};
+use crate::connect_protocol;
+
+/// The size of a frame of HTTP/2.
+const PIECE_BYTES: usize = 16 << 10;
+/// What HTTP keeps beside a piece. A stream's state lasts as long as its last piece.
+const BESIDE_PIECE_BYTES: usize = 1 << 10;
+
+type Polled = Option<Result<Frame<Bytes>, Status>>;
+
+/// The same response, whose body counts. If its first message does not fit, a refusal instead.
+pub(crate) fn counted(
+    response: Response<Body>,
+    buffers: &Arc<Buffers>,
+    protocol: Protocol,
+) -> Response<Body> {
+    buffers.heads.taken();
+    if response.body().is_end_stream() {
+        return response;
+    }
+    let (mut head, mut body) = response.into_parts();
+    let backlog = head.extensions.remove::<Backlog>();
+    let mut leaving = Leaving {
+        has_backlog: backlog.is_some(),
+        holder: backlog.map_or_else(|| Holder::new(buffers), |backlog| backlog.0),
+        protocol,
+        left: body.size_hint().exact(),
+        largest: 0,
+        early: None,
+    };
+    // Once the head is sent, clients no longer retry by themselves, and JSON has no way to fail.
+    let first = body.frame().now_or_never();
+    match (leaving.begin(body, first), protocol) {
+        (true, _) => Response::from_parts(head, Body::new(leaving)),
+        (false, Protocol::Grpc) => no_room().into_http(),
+        (false, Protocol::Http) => connect_protocol::failed(&no_room()),
+    }
+}
+
+fn no_room() -> Status {
+    let why = "this node has no memory left for answers that are not read yet; back off, repeat the call, and \
+               read its answer without a pause";
+    let problem = Problem::new(Reason::Overloaded, why);
+    problem.outcome(OutcomeView::Unknown).to_status()
+}
+
+struct Leaving {
+    holder: Arc<Holder>,
+    protocol: Protocol,
+    /// Whether its messages were counted before they came here.
+    has_backlog: bool,
+    /// The bytes that are still to be sent, if the length is known.
+    left: Option<u64>,
+    /// The encoder keeps the buffer of the largest message.
+    largest: usize,
+    /// What the body returned before the head was sent, unless that was a message.
+    early: Option<Polled>,
+}
+
+impl Leaving {
+    /// Takes over the body, and what it has returned so far. Returns whether that fits.
+    fn begin(&mut self, body: Body, first: Option<Polled>) -> bool {
+        let holder = self.holder.clone();
+        let mut content = holder.content.lock();
+        let Some(content) = content.as_mut() else {
+            return false;
+        };
+        content.body = body;
+        match first.map(message_of) {
+            Some(Ok(message)) => self.load(content, message),
+            other => {
+                self.early = other.and_then(Result::err);
+                true
+            }
+        }
+    }
+
+    /// Makes `message` the next to be sent. Returns whether it fits.
+    fn load(&mut self, content: &mut Content, message: Bytes) -> bool {
+        self.largest = self.largest.max(message.len());
+        let bytes = CALL_BYTES + self.largest;
+        let size = if self.has_backlog {
+            Size::Small
+        } else {
+            Size::of(bytes)
+        };
+        content.rest = message;
+        self.holder.begin_message();
+        let charge = content.charge.get_or_insert_with(|| Charge::new(&self.holder));
+        let fits = charge.grow_to(bytes, size);
+        if !fits {
+            self.holder.buffers.pool.count_refusal();
+        }
+        fits
+    }
+
+    /// The next frame. `None`: the answer has to give way.
+    fn next(&mut self, content: &mut Content, context: &mut Context<'_>) -> Option<Poll<Polled>> {
+        while content.rest.is_empty() {
+            // The encoder can use its buffer again only if nothing refers to it.
+            content.rest = Bytes::new();
+            let polled = match self.early.take() {
+                Some(early) => Poll::Ready(early),
+                None => Pin::new(&mut content.body).poll_frame(context),
+            };
+            let Poll::Ready(polled) = polled else {
+                // The caller is not to blame for a stream that has nothing to send.
+                content.charge = None;
+                content.task = Some(context.waker().clone());
+                return Some(Poll::Pending);
+            };
+            match message_of(polled) {
+                Ok(message) => self.load(content, message).then_some(())?,
+                Err(end) => return Some(Poll::Ready(end)),
+            }
+        }
+        let length = content.rest.len().min(PIECE_BYTES);
+        let piece = Piece::new(&self.holder, &content.rest[..length]);
+        content.rest.advance(length);
+        self.left = self.left.map(|left| left.saturating_sub(length as u64));
+        Some(Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(piece))))))
+    }
+
+    /// The last frame of an answer that was cut off.
+    fn failure(&self) -> Result<Frame<Bytes>, Status> {
+        let mut trailers = HeaderMap::new();
+        match self.protocol {
+            Protocol::Grpc => no_room().add_header(&mut trailers)?,
+            // The caller sees that the body is incomplete.
+            Protocol::Http => return Err(no_room()),
+        }
+        Ok(Frame::trailers(trailers))
+    }
+}
+
+/// The data of a frame, or else what was polled.
+#[allow(clippy::result_large_err, reason = "it is no error, and is moved only once")]
+fn message_of(polled: Polled) -> Result<Bytes, Polled> {
+    match polled {
+        Some(Ok(frame)) => frame.into_data().map_err(|frame| Some(Ok(frame))),
+        other => Err(other),
+    }
+}
+
+impl http_body::Body for Leaving {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Polled> {
+        if self.is_end_stream() {
+            return Poll::Ready(None);
+        }
+        let holder = self.holder.clone();
+        let mut content = holder.content.lock();
+        if let Some(polled) = content.as_mut().and_then(|content| self.next(content, context)) {
+            return polled;
+        }
+        *content = None;
+        self.left = Some(0);
+        Poll::Ready(Some(self.failure()))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.left == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.left.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        self.holder.end();
+    }
+}
+
+/// A piece of an answer that HTTP has.
+struct Piece {
+    data: Vec<u8>,
+    charge: Charge,
+}
+
+impl Piece {
+    fn new(holder: &Arc<Holder>, data: &[u8]) -> Self {
+        let mut charge = Charge::new(holder);
+        charge.add(data.len() + BESIDE_PIECE_BYTES);
+        holder.begin_wait();
+        Piece {
+            data: data.to_vec(),
+            charge,
+        }
+    }
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for Piece {
+    fn drop(&mut self) {
+        self.charge.holder.end_wait();
+        self.charge.holder.moved(self.data.len());
+    }
+}

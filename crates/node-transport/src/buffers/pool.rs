@@ -1,0 +1,226 @@
+//! The memory of one port, and who gives way when it is full.
+//!
+//! No call waits for room, because the bytes would then wait in HTTP's buffers instead. A holder
+//! that does not fit makes room in three steps, and is refused if that is not enough:
+//!
+//! 1. Large holders that have stalled are cut off. Those with the most bytes for the longest time
+//!    come first.
+//! 2. Bytes that HTTP has taken leave only with their connection. If stalled holders still have a
+//!    quarter of the pool, the connections with most of it are closed.
+//! 3. Large holders that began later are cut off. So the oldest calls finish under overload.
+//!
+//! Small holders have a reserve, so ordinary calls go on while large ones fill the pool.
+
+use std::cmp::Reverse;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::Waker;
+use std::time::Duration;
+
+use futures::task::AtomicWaker;
+use holdfast_node_base::metric_definitions::BUFFERS_FULL_TOTAL;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::heads::Heads;
+use super::holder::{Holder, Size};
+
+/// After a search for room has failed, later calls are refused for this long without another. A
+/// search visits all holders.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The memory for the requests and answers of one port.
+pub(crate) struct Pool {
+    port: &'static str,
+    /// Without the reserve, which is a quarter more.
+    pub(super) bytes_max: usize,
+    bytes: AtomicUsize,
+    connections: Members<Buffers>,
+    /// When the last search for room failed. It is locked during a search.
+    failed: Mutex<Option<Instant>>,
+}
+
+impl Pool {
+    pub(crate) fn new(port: &'static str, bytes_max: usize) -> Arc<Self> {
+        Arc::new(Pool {
+            port,
+            bytes_max,
+            bytes: AtomicUsize::new(0),
+            connections: Members::new(),
+            failed: Mutex::new(None),
+        })
+    }
+
+    /// The buffers of a new connection.
+    pub(crate) fn connect(self: &Arc<Self>) -> Arc<Buffers> {
+        let buffers = Arc::new(Buffers {
+            pool: self.clone(),
+            heads: Heads::default(),
+            holders: Members::new(),
+            is_closed: AtomicBool::new(false),
+            task: AtomicWaker::new(),
+        });
+        self.connections.add(&buffers);
+        buffers
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn remove(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts something that had to give way.
+    pub(super) fn count_refusal(&self) {
+        metrics::counter!(BUFFERS_FULL_TOTAL, "port" => self.port).increment(1);
+    }
+
+    /// Makes room for the bytes that `asker` has just added. Returns whether they fit.
+    pub(super) fn make_room(&self, asker: &Holder, size: Size) -> bool {
+        let limit = match size {
+            Size::Small => self.bytes_max + self.bytes_max / 4,
+            Size::Large => self.bytes_max,
+        };
+        if self.bytes() <= limit {
+            return true;
+        }
+        let mut failed = self.failed.lock();
+        let now = Instant::now();
+        if failed.is_some_and(|failed| asker.began > failed && now < failed + PAUSE) {
+            return self.bytes() <= limit;
+        }
+        let fits = self.search(asker, limit, now);
+        *failed = (!fits).then_some(now);
+        fits
+    }
+
+    fn search(&self, asker: &Holder, mut limit: usize, now: Instant) -> bool {
+        let (mut open, mut large) = (Vec::new(), Vec::new());
+        for connection in self.connections.all() {
+            let holders = connection.holders.all();
+            if connection.is_closed.load(Ordering::Acquire) {
+                // Its memory is free as soon as its task runs.
+                limit += holders.iter().map(|holder| holder.bytes()).sum::<usize>();
+                continue;
+            }
+            let others = holders.iter().filter(|holder| !std::ptr::eq(&***holder, asker));
+            large.extend(
+                others
+                    .filter(|holder| Size::of(holder.bytes()) == Size::Large)
+                    .cloned(),
+            );
+            open.push((connection, holders));
+        }
+
+        let cost = |holder: &Holder| Some(holder.stalled_for(now)?.as_millis() * holder.bytes() as u128);
+        large.sort_by_cached_key(|holder| Reverse(cost(holder)));
+        let stalled = large.iter().filter(|holder| holder.stalled_for(now).is_some());
+        if self.cut_off(stalled, limit) {
+            return true;
+        }
+
+        limit += self.close_stalled(&open, now);
+
+        large.sort_by_key(|holder| Reverse(holder.began));
+        self.cut_off(
+            large.iter().take_while(|holder| holder.began > asker.began),
+            limit,
+        )
+    }
+
+    /// Cuts off holders until the pool is within `limit`. Returns whether it is.
+    fn cut_off<'h>(&self, mut holders: impl Iterator<Item = &'h Arc<Holder>>, limit: usize) -> bool {
+        while self.bytes() > limit {
+            let Some(holder) = holders.next() else {
+                return false;
+            };
+            if holder.cut_off() {
+                self.count_refusal();
+            }
+        }
+        true
+    }
+
+    /// Closes connections until stalled holders have at most a quarter of the pool. Returns the
+    /// bytes that this will free.
+    fn close_stalled(&self, open: &[(Arc<Buffers>, Vec<Arc<Holder>>)], now: Instant) -> usize {
+        let stalled_bytes = |holders: &[Arc<Holder>]| -> usize {
+            let stalled = holders.iter().filter(|holder| holder.stalled_for(now).is_some());
+            stalled.map(|holder| holder.bytes()).sum()
+        };
+        let mut connections: Vec<_> = open
+            .iter()
+            .map(|(connection, holders)| (stalled_bytes(holders), connection))
+            .collect();
+        connections.sort_by_key(|(bytes, _)| Reverse(*bytes));
+        let all: usize = connections.iter().map(|(bytes, _)| bytes).sum();
+        let mut freed = 0;
+        for (bytes, connection) in connections {
+            if all - freed <= self.bytes_max / 4 {
+                break;
+            }
+            connection.is_closed.store(true, Ordering::Release);
+            connection.task.wake();
+            self.count_refusal();
+            freed += bytes;
+        }
+        freed
+    }
+}
+
+/// The requests and answers of one connection.
+pub(crate) struct Buffers {
+    pub(super) pool: Arc<Pool>,
+    pub(crate) heads: Heads,
+    holders: Members<Holder>,
+    is_closed: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Buffers {
+    pub(super) fn add(&self, holder: &Arc<Holder>) {
+        self.holders.add(holder);
+    }
+
+    /// Fails if the pool has closed the connection. Otherwise `task` is woken when it does.
+    pub(crate) fn check_open(&self, task: &Waker) -> io::Result<()> {
+        self.task.register(task);
+        if self.is_closed.load(Ordering::Acquire) {
+            let why = "the port needs the memory that this connection's stalled calls hold";
+            return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
+        }
+        Ok(())
+    }
+}
+
+/// A list that its members leave by being dropped.
+struct Members<T>(Mutex<Vec<Weak<T>>>);
+
+impl<T> Members<T> {
+    fn new() -> Self {
+        Members(Mutex::new(Vec::new()))
+    }
+
+    fn add(&self, member: &Arc<T>) {
+        let mut members = self.0.lock();
+        if members.len() == members.capacity() {
+            members.retain(|member| member.strong_count() > 0);
+            // As many members can be added as the next cleaning has to visit.
+            let live = members.len();
+            members.shrink_to(2 * live + 8);
+            members.reserve_exact(live + 8);
+        }
+        members.push(Arc::downgrade(member));
+    }
+
+    fn all(&self) -> Vec<Arc<T>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}

@@ -1,0 +1,235 @@
+//! What happens to a connection between its acceptance and its first request: the TLS handshake,
+//! and the wait for the first byte.
+//!
+//! tonic could do the handshake, but only for HTTP/2, which many HTTP clients do not speak, and
+//! only with the certificates that the node had when it started. Here, each handshake uses the
+//! newest ones.
+//!
+//! A connection is passed to a server only after its first byte has arrived. A server that stops
+//! closes connections on which nothing has arrived yet, and would lose a request that is on its
+//! way.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use futures::Stream;
+use holdfast_node_base::metric_definitions::CONNECTIONS_SILENT_TOTAL;
+use holdfast_types::Millis;
+use holdfast_wire::convert::time;
+use holdfast_wire::status::TLS_NEEDED;
+use rustls::pki_types::UnixTime;
+use rustls::{CertificateError, Error};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::accept::{Connection, Connections};
+use super::ready_connection::{Encrypted, ReadyConnection, address_of};
+use super::tls::{Audience, Tls};
+use super::verifiers::presented;
+
+/// The first byte of a TLS handshake.
+const HANDSHAKE: [u8; 1] = [0x16];
+/// How an HTTP/2 client without TLS begins.
+const HTTP2: &[u8] = b"PRI * HTTP/2";
+/// The answer to any other client without TLS.
+const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
+    content-type: text/plain\r\n\
+    connection: close\r\n\
+    \r\n\
+    This port needs TLS. Use https:// instead of http://.\n";
+
+/// How a port secures its connections.
+#[derive(Clone)]
+pub(super) struct Security {
+    pub(super) tls: Tls,
+    pub(super) audience: Audience,
+}
+
+impl Security {
+    /// Makes the handshake, with the certificates that are in use now.
+    async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
+        let from = address_of(&connection);
+        let acceptor = TlsAcceptor::from(self.tls.for_server(self.audience).config.clone());
+        let mut stream: TlsStream<Connection> = match acceptor.accept(connection).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, connection)) => {
+                if let Some(why) = certificate_problem(&error) {
+                    self.tls.log_refusal(from, &why);
+                }
+                // The client learns the cause from the alert that is waiting to be sent.
+                close_gently(connection).await?;
+                return Err(error);
+            }
+        };
+        stream.fill_buf().await?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let presented = shown.map(presented).transpose().map_err(io::Error::other)?;
+        Ok(ReadyConnection::Encrypted(Box::new(Encrypted {
+            stream,
+            presented: presented.map(Arc::new),
+            security: self,
+            // A resumed session has skipped the check, so the first read repeats it.
+            checked_by: Weak::new(),
+            checked_until: None,
+            began: UnixTime::now(),
+        })))
+    }
+}
+
+/// What was wrong with the client's certificate, if the handshake failed because of it.
+fn certificate_problem(error: &io::Error) -> Option<String> {
+    let why = match error.get_ref()?.downcast_ref()? {
+        Error::NoCertificatesPresented => "it has shown none, but this port requires one".into(),
+        Error::InvalidCertificate(problem) => match problem {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                "no authority in tls.ca has signed it, and none in tls.client_ca that may give its name"
+                    .into()
+            }
+            CertificateError::ExpiredContext { not_after, .. } => {
+                let date = time::timestamp(Millis(not_after.as_secs() * 1_000));
+                format!("it, or the certificate of its authority, expired on {date}")
+            }
+            CertificateError::NotValidYetContext { not_before, .. } => {
+                let date = time::timestamp(Millis(not_before.as_secs() * 1_000));
+                format!("it, or the certificate of its authority, is not valid before {date}")
+            }
+            other => other.to_string(),
+        },
+        _ => return None,
+    };
+    Some(why)
+}
+
+/// The connections of a port that can be served.
+pub(super) struct Handshakes {
+    connections: Connections,
+    security: Option<Security>,
+    /// Connections that are not ready yet.
+    begun: JoinSet<io::Result<ReadyConnection>>,
+}
+
+impl Handshakes {
+    pub(super) fn new(connections: Connections, security: Option<Security>) -> Self {
+        Handshakes {
+            connections,
+            security,
+            begun: JoinSet::new(),
+        }
+    }
+
+    /// The next connection. If this future is dropped, no connection is lost.
+    async fn next(&mut self) -> ReadyConnection {
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = self.begun.join_next() => match ended {
+                    Ok(Ok(ready)) => return ready,
+                    // The error concerns only this client.
+                    Ok(Err(error)) => tracing::debug!(%error, "a connection ended before its first request"),
+                    Err(_) => {}
+                },
+                (connection, _) = self.connections.next() => {
+                    self.begun.spawn(make_ready(connection, self.security.clone()));
+                }
+            }
+        }
+    }
+
+    /// All connections, one after the other.
+    pub(super) fn into_stream(self) -> impl Stream<Item = io::Result<ReadyConnection>> {
+        futures::stream::unfold(self, async |mut handshakes| {
+            let ready = handshakes.next().await;
+            Some((Ok(ready), handshakes))
+        })
+    }
+}
+
+impl axum::serve::Listener for Handshakes {
+    type Io = ReadyConnection;
+    /// Requests get the address of their client from the connection.
+    type Addr = ();
+
+    async fn accept(&mut self) -> (ReadyConnection, ()) {
+        (self.next().await, ())
+    }
+
+    fn local_addr(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// New connections for one of several servers that use the same port in turn. A server accepts
+/// connections until it drops this stream. Then the next server continues, also with the handshakes
+/// that have begun.
+pub(super) fn shared(
+    handshakes: Arc<Mutex<Handshakes>>,
+) -> impl Stream<Item = io::Result<ReadyConnection>> + Send + 'static {
+    futures::stream::unfold(handshakes, async |handshakes| {
+        let ready = handshakes.lock().await.next().await;
+        Some((Ok(ready), handshakes))
+    })
+}
+
+/// Waits until the connection can be served, but no longer than its first byte may take.
+async fn make_ready(connection: Connection, security: Option<Security>) -> io::Result<ReadyConnection> {
+    let (due, port) = (connection.due, connection.port);
+    let preparing = async {
+        let mut first = [0];
+        if connection.socket().peek(&mut first).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        match security {
+            None => Ok(ReadyConnection::Plain(connection)),
+            Some(_) if first != HANDSHAKE => refuse_plain_text(connection).await,
+            Some(security) => security.accept(connection).await,
+        }
+    };
+    match tokio::time::timeout_at(due, preparing).await {
+        Ok(ready) => ready,
+        Err(_) => {
+            metrics::counter!(CONNECTIONS_SILENT_TOTAL, "port" => port).increment(1);
+            Err(io::ErrorKind::TimedOut.into())
+        }
+    }
+}
+
+/// Tells a client without TLS that it needs it, and closes the connection.
+async fn refuse_plain_text(mut connection: Connection) -> io::Result<ReadyConnection> {
+    let mut received = [0; 4096];
+    let length = connection.read(&mut received).await?;
+    if received[..length].starts_with(HTTP2) {
+        connection.write_all(&http2_refusal()).await?;
+    } else {
+        connection.write_all(HTTP1_REFUSAL).await?;
+    }
+    close_gently(connection).await?;
+    Err(io::ErrorKind::InvalidData.into())
+}
+
+/// Sends what was written, and waits until the client has closed the connection. If the rest of its
+/// request were not read, closing the connection could discard the answer.
+async fn close_gently(mut connection: Connection) -> io::Result<()> {
+    connection.shutdown().await?;
+    let mut received = [0; 4096];
+    while connection.read(&mut received).await? > 0 {}
+    Ok(())
+}
+
+/// The frame SETTINGS, with which every server begins, and GOAWAY with the error
+/// INADEQUATE_SECURITY. gRPC clients do not retry after it (RFC 9113, 6.5, 6.8 and 7).
+fn http2_refusal() -> Vec<u8> {
+    let length = 8 + TLS_NEEDED.len() as u8;
+    let settings: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    let go_away: [u8; 9] = [0, 0, length, 7, 0, 0, 0, 0, 0];
+    let last_stream_and_error: [u8; 8] = [0, 0, 0, 0, 0, 0, 0, 0xc];
+    [
+        &settings[..],
+        &go_away,
+        &last_stream_and_error,
+        TLS_NEEDED.as_bytes(),
+    ]
+    .concat()
+}

@@ -1,0 +1,258 @@
+//! The transport, in one version for production and one for simulation. Everything that exists in
+//! only one of the two (TLS, health, reflection, HTTP, listening on a bound socket) is in this
+//! crate, so that no other one has to distinguish them.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
+#![cfg_attr(
+    madsim,
+    allow(dead_code, reason = "a simulation has no TLS, HTTP or exporters")
+)]
+
+#[cfg(not(madsim))]
+mod accept;
+#[cfg(not(madsim))]
+mod buffers;
+#[cfg(not(madsim))]
+mod certificates;
+#[cfg(not(madsim))]
+mod client_certificates;
+#[cfg(not(madsim))]
+mod client_name;
+#[cfg(not(madsim))]
+mod connect_protocol;
+#[cfg(not(madsim))]
+mod console;
+#[cfg(not(madsim))]
+mod handshake;
+#[cfg(not(madsim))]
+mod health;
+#[cfg(not(madsim))]
+mod http;
+#[cfg(not(madsim))]
+mod otlp;
+pub mod peers;
+#[cfg(not(madsim))]
+mod ready_connection;
+#[cfg(not(madsim))]
+mod real;
+#[cfg(madsim)]
+mod simulated;
+#[cfg(not(madsim))]
+mod span_exporter;
+pub mod start_error;
+#[cfg(not(madsim))]
+mod tls;
+mod token;
+#[cfg(not(madsim))]
+mod tokens;
+#[cfg(not(madsim))]
+mod tonic_errors;
+#[cfg(not(madsim))]
+mod verifiers;
+
+use bytes::Bytes;
+use holdfast_types::{Millis, SerialNumber};
+use tonic::{Extensions, Status};
+
+#[cfg(not(madsim))]
+pub use buffers::{Backlog, Charge};
+#[cfg(not(madsim))]
+pub use health::Health;
+#[cfg(not(madsim))]
+pub use real::{
+    Listener, caller_address, caller_certificate, connect, install_recorder, knows_callers, only_peers,
+    peer_server, public_server, serve_clients, serve_grpc, serve_http, spreading, with_standard,
+};
+#[cfg(madsim)]
+pub use simulated::{
+    Backlog, Charge, Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect,
+    install_recorder, knows_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc,
+    serve_http, spreading, with_standard,
+};
+#[cfg(not(madsim))]
+pub use span_exporter::SpanExporter;
+#[cfg(not(madsim))]
+pub use tls::Tls;
+pub use token::Token;
+
+/// The identity that a client shows when it connects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Shown {
+    /// A certificate with this name.
+    Name(String),
+    /// A certificate without a usable name.
+    Nameless,
+    /// No certificate, although this node asks for one.
+    Nothing,
+    /// This node does not ask for certificates.
+    NotAsked,
+}
+
+/// The certificate that the other end of a connection has presented.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Presented {
+    pub serial: SerialNumber,
+    pub valid_from: Millis,
+    pub valid_until: Millis,
+}
+
+impl Presented {
+    /// The certificate of a forwarded call. The node that forwards it has checked its dates.
+    /// `None`: the caller has shown none.
+    pub fn to_another_node(serial: &str) -> Option<Self> {
+        if serial.is_empty() {
+            return None;
+        }
+        Some(Presented {
+            serial: SerialNumber::parse(serial).ok()?,
+            valid_from: Millis(0),
+            valid_until: Millis(u64::MAX),
+        })
+    }
+}
+
+/// When the first certificate of a file expires.
+#[derive(Debug, Clone)]
+pub struct Expiry {
+    /// The setting in `[tls]` that names the file.
+    pub setting: &'static str,
+    /// Seconds since 1970.
+    pub(crate) at_s: i64,
+    /// How long before that it should have been replaced.
+    pub warning_s: i64,
+    /// The certificate, for messages.
+    pub(crate) what: String,
+    /// The same time, for messages.
+    pub(crate) date: String,
+}
+
+impl Expiry {
+    /// Seconds from `now` until then; negative afterwards.
+    pub fn left_s(&self, now: Millis) -> i64 {
+        self.at_s
+            .saturating_sub(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX))
+    }
+
+    /// A message if the certificate expires soon, or has expired.
+    pub fn warning(&self, now: Millis) -> Option<String> {
+        let Expiry { what, date, .. } = self;
+        match self.left_s(now) {
+            left_s if left_s >= self.warning_s => None,
+            0.. => Some(format!("{what} expires on {date}")),
+            _ => Some(format!("{what} expired on {date}")),
+        }
+    }
+}
+
+/// The result of reading the certificate files again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reread {
+    /// The certificates in use are those in the files.
+    Unchanged,
+    /// The files have just changed, and may be about to change further. The next reading decides.
+    Changing,
+    /// New connections use the new certificates.
+    Taken,
+    /// The new files cannot be used, for this reason. The earlier certificates stay in use.
+    Refused(String),
+}
+
+/// Whether clients should use this node, and if not, why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Readiness {
+    /// Clients should use it.
+    Ready,
+    /// The node is applying again what was acknowledged before it started.
+    Starting,
+    /// There has been no leader for longer than an election takes.
+    NoLeader,
+    /// A leader is known, but no quorum confirms it.
+    NoQuorum,
+    /// The node has not opened the keys with which secrets are sealed.
+    NoKey,
+    /// An earlier cluster has the same id.
+    SecondCluster,
+    /// The node lacks too much of the log.
+    CatchingUp,
+    /// The node is about to become a voter.
+    NoVoteYet,
+    /// An operator drained the node.
+    Draining,
+    /// The node is stopping.
+    Stopping,
+}
+
+impl Readiness {
+    /// The text of `/readyz`.
+    pub fn text(self) -> &'static str {
+        match self {
+            Readiness::Ready => "ready",
+            Readiness::Starting => "starting",
+            Readiness::NoLeader => "no leader",
+            Readiness::NoQuorum => "no quorum",
+            Readiness::NoKey => "no key",
+            Readiness::SecondCluster => "second cluster",
+            Readiness::CatchingUp => "catching up",
+            Readiness::NoVoteYet => "no vote yet",
+            Readiness::Draining => "draining",
+            Readiness::Stopping => "stopping",
+        }
+    }
+}
+
+/// The node's state for the HTTP endpoint.
+pub trait Probe: Clone + Send + Sync + 'static {
+    /// The failure that ends this node, if there is one.
+    fn fatal(&self) -> Option<String>;
+    /// Whether clients should use this node.
+    fn readiness(&self) -> Readiness;
+    /// Refuses a request for the console or the metrics, unless its caller may see them.
+    fn admit(&self, extensions: &Extensions) -> Result<(), Status>;
+    /// What the console shows, as JSON.
+    fn overview(&self, with_history: bool) -> impl Future<Output = Result<Bytes, String>> + Send;
+}
+
+/// A socket or a certificate cannot be set up. The message says which one, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum TransportError {
+    /// The node cannot listen on a port.
+    #[error("cannot listen on {address}: {message}")]
+    Listen {
+        address: std::net::SocketAddr,
+        message: String,
+    },
+    /// This machine does not have the listen address, even after the node has waited for it.
+    #[error(
+        "cannot listen on {address}: this machine does not have the address. Is the network up, and is the setting \
+         right?"
+    )]
+    NoSuchAddress { address: std::net::SocketAddr },
+    /// A certificate file cannot be used.
+    #[error("{what}: {message}")]
+    Certificate { what: String, message: String },
+    /// The settings for traces cannot be used.
+    #[error("the [traces] section cannot be used: {0}")]
+    Traces(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_expires_soon_within_thirty_days() {
+        const DAY_S: i64 = 86_400;
+        let expiry = Expiry {
+            setting: "cert",
+            at_s: 100 * DAY_S,
+            warning_s: 30 * DAY_S,
+            what: "it".into(),
+            date: "day 100".into(),
+        };
+        let on = |day: u64| expiry.warning(Millis(day * 86_400_000));
+        assert_eq!(on(70), None);
+        assert_eq!(on(71).as_deref(), Some("it expires on day 100"));
+        assert_eq!(on(101).as_deref(), Some("it expired on day 100"));
+        assert_eq!(expiry.left_s(Millis(0)), 100 * DAY_S);
+    }
+}

@@ -1,0 +1,449 @@
+//! The transport in production: servers, channels, reflection and HTTP. [`super::accept`] has the
+//! sockets, [`super::tls`] the certificates, and [`super::handshake`] makes connections ready.
+//! [`super::connect_protocol`] serves clients without gRPC, and [`super::tonic_errors`] adds
+//! details to errors that tonic creates. [`super::buffers`] limits the memory of slow calls.
+
+use std::future::Future;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use holdfast_node_base::lifecycle::{Lifecycle, Phase};
+use holdfast_node_base::metric_definitions;
+use holdfast_node_config::LimitsSection;
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use tokio::net::TcpListener;
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::server::Router;
+use tonic::transport::{Channel, Endpoint, Server};
+use tonic::{Extensions, Request, Status};
+use tower_layer::{Identity as Plain, Stack};
+
+use super::accept::{Connections, Patience};
+use super::buffers::{CountingLayer, Pool, WINDOW_BYTES};
+use super::connect_protocol::ConnectLayer;
+use super::handshake::{Handshakes, Security, shared};
+use super::ready_connection::Client;
+use super::tls::Audience;
+use super::tonic_errors::TonicErrorsLayer;
+use super::{Health, Presented, Probe, Tls, TransportError, http};
+
+/// How often a silent connection is sent a ping, and how long the answer may take.
+const PING: Duration = Duration::from_secs(20);
+const PONG: Duration = Duration::from_secs(10);
+/// A TLS handshake or the first byte may take `first`. `silence` closes a connection that answers
+/// no pings.
+const PATIENCE: Patience = Patience {
+    first: Duration::from_secs(10),
+    silence: Duration::from_secs(45),
+};
+
+/// The metrics port sends no pings, and Prometheus keeps its connection open between two scrapes,
+/// for up to five minutes.
+const SCRAPED: Patience = Patience {
+    first: PATIENCE.first,
+    silence: Duration::from_secs(600),
+};
+/// How long a start waits for a listen address that this machine does not have yet. After a power
+/// cut, switches and DHCP servers may need more time than the node.
+const ADDRESS: Duration = Duration::from_secs(60);
+/// Approximate maximum age of a client's connection.
+const AGE: Duration = Duration::from_secs(1_800);
+/// How often clients that connect to a draining node are told to leave.
+const AGAIN: Duration = Duration::from_secs(5);
+
+/// How much another node may send on a stream before this node has read it. At 150 ms of round
+/// trip, that allows 110 MB per second.
+const PEER_WINDOW_BYTES: u32 = 16 << 20;
+
+/// The least memory for the requests and answers of a port: a few of the largest messages.
+const POOL_BYTES_MIN: u64 = 16 << 20;
+
+/// The layers around the services of a port.
+type Wrapped = Stack<TonicErrorsLayer, Stack<ConnectLayer, Stack<CountingLayer, Plain>>>;
+
+/// A bound socket. It is bound before anything else starts, so that a port in use causes a clear
+/// error.
+pub struct Listener {
+    connections: Connections,
+    /// `None`: plain text.
+    security: Option<Security>,
+    address: SocketAddr,
+}
+
+impl Listener {
+    pub async fn bind(
+        port: &'static str,
+        address: SocketAddr,
+        limits: &LimitsSection,
+        tls: Option<&Tls>,
+    ) -> Result<Self, TransportError> {
+        let failed = |error: std::io::Error| TransportError::Listen {
+            address,
+            message: error.to_string(),
+        };
+        let socket = bound(port, address, ADDRESS).await?;
+        let address = socket.local_addr().map_err(failed)?;
+        let patience = if port == "metrics" { SCRAPED } else { PATIENCE };
+        let pool = Pool::new(port, pool_bytes(port, limits));
+        Ok(Listener {
+            connections: Connections::new(socket, port, limits.max_connections, patience, pool),
+            security: tls.map(|tls| Security {
+                tls: tls.clone(),
+                audience: match port {
+                    "peer" => Audience::Peers,
+                    "metrics" => Audience::Observers,
+                    _ => Audience::Public,
+                },
+            }),
+            address,
+        })
+    }
+
+    /// The address it listens on. If port 0 is configured, the system has chosen the port.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+/// The memory for the requests that arrive at a port, and for its unread answers.
+fn pool_bytes(port: &str, limits: &LimitsSection) -> usize {
+    let parts = match port {
+        "client" => 1,
+        "peer" => 2,
+        _ => 4,
+    };
+    let bytes = (limits.in_flight_bytes_max() / parts).max(POOL_BYTES_MIN);
+    usize::try_from(bytes).unwrap_or(usize::MAX / 2)
+}
+
+/// Binds an address. If this machine does not have the address yet, waits for it.
+async fn bound(
+    port: &'static str,
+    address: SocketAddr,
+    patience: Duration,
+) -> Result<TcpListener, TransportError> {
+    let give_up = Instant::now() + patience;
+    let mut logged = false;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(socket) => return Ok(socket),
+            Err(error) if error.kind() != std::io::ErrorKind::AddrNotAvailable => {
+                return Err(TransportError::Listen {
+                    address,
+                    message: error.to_string(),
+                });
+            }
+            Err(_) if Instant::now() >= give_up => return Err(TransportError::NoSuchAddress { address }),
+            Err(_) if !logged => {
+                logged = true;
+                tracing::warn!(port, %address, "this machine does not have the address to listen on yet; waiting for it");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// The server of the peer port.
+pub fn peer_server() -> Server<Wrapped> {
+    server(None)
+        .initial_stream_window_size(PEER_WINDOW_BYTES)
+        .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
+}
+
+/// A server for clients, which may call it without gRPC. `message_bytes_max`: their largest
+/// message.
+pub fn public_server(message_bytes_max: usize) -> Server<Wrapped> {
+    server(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
+}
+
+fn server(message_bytes_max: Option<usize>) -> Server<Wrapped> {
+    let public = message_bytes_max.is_some();
+    Server::builder()
+        .accept_http1(public)
+        .layer(CountingLayer { message_bytes_max })
+        .layer(ConnectLayer { message_bytes_max })
+        .layer(TonicErrorsLayer { public })
+        .http2_keepalive_interval(Some(PING))
+        .http2_keepalive_timeout(Some(PONG))
+        .max_concurrent_streams(4096)
+}
+
+/// Limits the age of connections, for a port to which clients stay connected. An old connection is
+/// told to end, so that clients find new nodes behind a load balancer or a name with several
+/// addresses. Work in progress on the connection is finished, even a stream that takes a day.
+pub fn spreading(server: Server<Wrapped>) -> Server<Wrapped> {
+    aging(server, AGE)
+}
+
+fn aging(server: Server<Wrapped>, age: Duration) -> Server<Wrapped> {
+    // The age is random, because nodes that started together would otherwise lose their clients
+    // together.
+    server.max_connection_age(age.mul_f64(rand::random_range(0.9..1.1)))
+}
+
+/// Serves until `stop`, then finishes calls in progress.
+pub async fn serve_grpc(
+    router: Router<Wrapped>,
+    listener: Listener,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<(), String> {
+    let handshakes = Handshakes::new(listener.connections, listener.security);
+    router
+        .serve_with_incoming_shutdown(handshakes.into_stream(), stop)
+        .await
+        .map_err(|error| error.to_string())
+}
+
+/// Serves the client port until the node stops, then finishes calls in progress.
+///
+/// When the node is drained, all connections are told to end (HTTP/2's GOAWAY). Calls in progress
+/// are finished. The next calls need a new connection, which most clients open to another node. New
+/// connections are still accepted, because not every client checks a node's health before it
+/// connects, and a refusal would cost it a call. They too are told to end a little later.
+pub async fn serve_clients(
+    router: Router<Wrapped>,
+    listener: Listener,
+    lifecycle: Lifecycle,
+) -> Result<(), String> {
+    let handshakes = Handshakes::new(listener.connections, listener.security);
+    let handshakes = Arc::new(Mutex::new(handshakes));
+    let mut servers = JoinSet::new();
+    while lifecycle.phase() < Phase::Stopping {
+        let (accepts, no_more) = oneshot::channel::<()>();
+        let until = {
+            let lifecycle = lifecycle.clone();
+            async move {
+                lifecycle.clients_should_leave(AGAIN).await;
+                drop(accepts);
+            }
+        };
+        let incoming = shared(handshakes.clone());
+        servers.spawn(router.clone().serve_with_incoming_shutdown(incoming, until));
+        // The next server starts as soon as this one stops accepting. This one continues to serve
+        // its connections.
+        drop(no_more.await);
+        while servers.try_join_next().is_some() {}
+    }
+    // The port closes before the last calls have ended.
+    drop(handshakes);
+    while let Some(ended) = servers.join_next().await {
+        match ended {
+            Ok(served) => served.map_err(|error| error.to_string())?,
+            Err(error) => return Err(error.to_string()),
+        }
+    }
+    Ok(())
+}
+
+/// Adds health and reflection, so that load balancers and grpcurl work without `.proto` files.
+pub fn with_standard(router: Router<Wrapped>, health: &Health) -> Router<Wrapped> {
+    let reflection = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(holdfast_wire::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    router
+        .add_service(health.service())
+        .add_service(
+            reflection()
+                .build_v1()
+                .expect("the descriptors were compiled with this program"),
+        )
+        .add_service(
+            reflection()
+                .build_v1alpha()
+                .expect("the descriptors were compiled with this program"),
+        )
+}
+
+/// A channel to another node's port. It connects on first use, and again after the connection
+/// broke.
+pub fn connect(address: &str, tls: Option<&Tls>) -> Result<Channel, String> {
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
+        .map_err(|error| error.to_string())?
+        .connect_timeout(Duration::from_millis(1_000))
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(Duration::from_secs(10))
+        .keep_alive_timeout(Duration::from_secs(5));
+    if let Some(tls) = tls {
+        endpoint = tls.secure(endpoint)?;
+    }
+    Ok(tonic::connect_lazy(&endpoint))
+}
+
+/// Whether the certificate of the other end has this DNS name.
+fn has_name(extensions: &Extensions, name: &str) -> bool {
+    let Some(shown) = Client::certificate(extensions) else {
+        return false;
+    };
+    // The handshake has already checked signature and validity.
+    match webpki::EndEntityCert::try_from(shown) {
+        Ok(certificate) => certificate.valid_dns_names().any(|known| known == name),
+        Err(_) => false,
+    }
+}
+
+/// Whether this node knows its callers by their certificates. Otherwise they have the names that
+/// they give.
+pub fn knows_callers(tls: Option<&Tls>) -> bool {
+    tls.is_some_and(Tls::asks_for_certificates)
+}
+
+/// The address that a request comes from.
+pub fn caller_address(extensions: &Extensions) -> Option<IpAddr> {
+    Client::address(extensions)
+}
+
+/// The certificate that the client of a request has shown.
+pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<Presented>> {
+    Client::presented(extensions)
+}
+
+/// Allows only callers with a node's certificate to call `service`. Without TLS, the network itself
+/// is trusted.
+pub fn only_peers<S>(service: S, tls: Option<&Tls>) -> InterceptedService<S, PeerCheck> {
+    InterceptedService::new(
+        service,
+        PeerCheck {
+            peer_name: tls.map(|tls| tls.peer_name().to_owned()),
+        },
+    )
+}
+
+/// Checks that a caller on the peer port is a node.
+#[derive(Clone)]
+pub struct PeerCheck {
+    peer_name: Option<String>,
+}
+
+impl Interceptor for PeerCheck {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        match &self.peer_name {
+            Some(name) if !has_name(request.extensions(), name) => Err(Status::permission_denied(
+                "only nodes of this cluster may use the peer port",
+            )),
+            _ => Ok(request),
+        }
+    }
+}
+
+/// Serves metrics and probes until `stop`.
+pub async fn serve_http(
+    listener: Listener,
+    probe: impl Probe,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), String> {
+    let metrics = recorder();
+    let router = http::router(metrics.clone(), probe).into_make_service_with_connect_info::<Client>();
+    let handshakes = Handshakes::new(listener.connections, listener.security);
+    let upkeep = async {
+        loop {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            metrics.run_upkeep();
+        }
+    };
+    tokio::select! {
+        biased;
+        served = async { axum::serve(handshakes, router).with_graceful_shutdown(stop).await } => {
+            served.map_err(|error| error.to_string())
+        }
+        () = upkeep => Ok(()),
+    }
+}
+
+/// The process-wide recorder, installed on first use.
+fn recorder() -> &'static PrometheusHandle {
+    static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
+    // The buckets range from a sync on a fast disk (0.1 ms) to a call during a failover (seconds).
+    const SECONDS: [f64; 16] = [
+        0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
+        10.0,
+    ];
+    const COUNTS: [f64; 11] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0];
+    RECORDER.get_or_init(|| {
+        let builder = PrometheusBuilder::new()
+            .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS)
+            .and_then(|builder| builder.set_buckets_for_metric(Matcher::Suffix("_entries".into()), &COUNTS))
+            .and_then(|builder| {
+                builder.set_buckets_for_metric(Matcher::Suffix("_round_readers".into()), &COUNTS)
+            })
+            .expect("the lists of buckets are not empty");
+        let recorder = builder.build_recorder();
+        let handle = recorder.handle();
+        if metrics::set_global_recorder(recorder).is_err() {
+            tracing::warn!("another metrics recorder is installed already; /metrics stays empty");
+        }
+        metric_definitions::describe_metrics();
+        holdfast_consensus::describe_metrics();
+        handle
+    })
+}
+
+/// Installs the recorder before anything is counted.
+pub fn install_recorder() {
+    recorder();
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+    use crate::start_error::StartError;
+
+    #[tokio::test]
+    async fn a_start_waits_for_an_address_but_not_for_a_port_in_use() {
+        // Reserved for documentation (RFC 5737), so no machine has it.
+        let missing = "192.0.2.1:7101".parse().unwrap();
+        let (began, patience) = (Instant::now(), Duration::from_millis(300));
+        let error = bound("client", missing, patience).await.unwrap_err();
+        assert!(began.elapsed() >= patience);
+        // A missing address has another exit code than a wrong setting.
+        assert!(matches!(StartError::from(error), StartError::NoSuchAddress(_)));
+
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let taken = other.local_addr().unwrap();
+        let error = bound("client", taken, ADDRESS).await.unwrap_err();
+        assert!(matches!(StartError::from(error), StartError::Transport(_)));
+    }
+
+    #[tokio::test]
+    async fn a_pause_between_two_scrapes_is_not_silence() {
+        let any_port = "127.0.0.1:0".parse().unwrap();
+        let mut listener = Listener::bind("metrics", any_port, &LimitsSection::default(), None)
+            .await
+            .unwrap();
+        let mut prometheus = tokio::net::TcpStream::connect(listener.address()).await.unwrap();
+        let (mut connection, _) = listener.connections.next().await;
+        prometheus.write_u8(7).await.unwrap();
+        assert_eq!(connection.read_u8().await.unwrap(), 7);
+        // Prometheus keeps an unused connection for up to five minutes.
+        assert!(connection.due > Instant::now() + Duration::from_secs(300));
+    }
+
+    #[tokio::test]
+    async fn an_old_connection_is_told_to_end() {
+        let any_port = "127.0.0.1:0".parse().unwrap();
+        let listener = Listener::bind("client", any_port, &LimitsSection::default(), None)
+            .await
+            .unwrap();
+        let address = listener.address();
+        let mut router = aging(public_server(4_096), Duration::from_millis(100));
+        let router = router.add_service(Health::default().service());
+        tokio::spawn(serve_grpc(router, listener, std::future::pending()));
+        let socket = tokio::net::TcpStream::connect(address).await.unwrap();
+        // The connection would also end if `client` were dropped, so `client` is kept until the
+        // end.
+        let (client, connection) = h2::client::handshake(socket).await.unwrap();
+        let ended = tokio::time::timeout(Duration::from_secs(10), connection).await;
+        assert!(ended.is_ok(), "the server keeps the connection");
+        drop(client);
+    }
+}

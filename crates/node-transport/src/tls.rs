@@ -1,0 +1,524 @@
+//! The certificates in use, and how newer ones replace them.
+//!
+//! The node's certificate, its key and the certificates of authorities are replaced together or not
+//! at all. So a certificate is never used with the key of another one, even if the files are
+//! replaced one after the other. New connections use the new certificates. Existing connections
+//! keep theirs, as long as the authorities in use accept their client.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use holdfast_consensus::PeerTls;
+use holdfast_node_config::{Config, TlsSection};
+use holdfast_types::{Clock, Millis, SerialNumber};
+use holdfast_wire::status::Problem;
+use parking_lot::{Mutex, RwLock};
+use rustls::client::WebPkiServerVerifier;
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tonic::Extensions;
+use tonic::metadata::MetadataMap;
+use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
+
+use super::certificates::{Certificates, Needs, objections};
+use super::client_certificates::{Expiring, Logged};
+use super::client_name::client_name;
+use super::ready_connection::Client;
+use super::tokens::Tokens;
+use super::verifiers::{Incoming, Outgoing, Revoked, end_of, life_of, presented};
+use super::{Expiry, Presented, Reread, Shown, Token, TransportError};
+
+/// The certificates of this node. Clones share them.
+#[derive(Clone)]
+pub struct Tls(Arc<Shared>);
+
+struct Shared {
+    section: TlsSection,
+    needs: Needs,
+    in_use: RwLock<Arc<Loaded>>,
+    /// What the last reading found, if those files are not in use.
+    seen: Mutex<Option<Result<Files, String>>>,
+    /// Why newer files are not in use.
+    refused: Mutex<Option<String>>,
+    revoked: Revoked,
+    expiring: Expiring,
+    logged: Logged,
+    tokens: Option<Tokens>,
+}
+
+/// Who connects to a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    /// Clients and operators.
+    Public,
+    /// Other nodes, which always need a certificate.
+    Peers,
+    /// Browsers, Prometheus and probes. Each page decides whether it needs a certificate.
+    Observers,
+}
+
+/// The contents of the configured files.
+#[derive(PartialEq, Eq)]
+struct Files {
+    certificate: String,
+    key: String,
+    authority: Option<String>,
+    client_authority: Option<String>,
+}
+
+impl Files {
+    fn read(section: &TlsSection) -> Result<Self, String> {
+        let read = |setting: &str, path: &Path| {
+            fs::read_to_string(path)
+                .map_err(|error| format!("cannot read {setting} ({}): {error}", path.display()))
+        };
+        Ok(Files {
+            certificate: read("tls.cert", &section.cert)?,
+            key: read("tls.key", &section.key)?,
+            authority: section
+                .ca
+                .as_deref()
+                .map(|path| read("tls.ca", path))
+                .transpose()?,
+            client_authority: section
+                .client_ca
+                .as_deref()
+                .map(|path| read("tls.client_ca", path))
+                .transpose()?,
+        })
+    }
+}
+
+/// Certificates that fit together, ready for connections.
+struct Loaded {
+    files: Files,
+    own: Certificates,
+    authority: Option<Certificates>,
+    client_authority: Option<Certificates>,
+    /// For ports that clients use.
+    public: Arc<Port>,
+    /// For the peer port.
+    peers: Arc<Port>,
+    /// For the metrics port.
+    observers: Arc<Port>,
+}
+
+/// How a port accepts connections. It is dropped when newer files replace it.
+pub(super) struct Port {
+    pub(super) config: Arc<ServerConfig>,
+    /// The check of clients' certificates in `config`.
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+    /// When its authorities for clients expire.
+    pub(super) authority_ends: Vec<UnixTime>,
+}
+
+impl Loaded {
+    /// # Errors
+    /// If a file holds no certificate or key, or the key belongs to another certificate.
+    fn new(files: Files, section: &TlsSection) -> Result<Self, String> {
+        let file = |setting: &str, path: &Path| format!("{setting} ({})", path.display());
+        let own = Certificates::read(file("tls.cert", &section.cert), &files.certificate)?;
+        let key = own.key(&file("tls.key", &section.key), &files.key)?;
+        let authority = match (&section.ca, &files.authority) {
+            (Some(path), Some(pem)) => Some(Certificates::read(file("tls.ca", path), pem)?),
+            _ => None,
+        };
+        let client_authority = match (&section.client_ca, &files.client_authority) {
+            (Some(path), Some(pem)) => Some(Certificates::read(file("tls.client_ca", path), pem)?),
+            _ => None,
+        };
+        if let (Some(nodes), Some(clients)) = (&authority, &client_authority)
+            && nodes.vouches_for(clients)
+        {
+            return Err(format!(
+                "{} could make certificates for nodes, because {} has or has signed it; use a separate authority",
+                clients.what, nodes.what
+            ));
+        }
+        let for_port = |audience, protocols: &[&str]| {
+            let clients = client_authority.as_ref().filter(|_| audience != Audience::Peers);
+            let trusted: Vec<_> = authority.iter().chain(clients).collect();
+            let verifier = verifier(&own, &trusted, audience, section)?;
+            let mut config = server_config(&own, &key, verifier.clone())?;
+            config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+            let config = Arc::new(config);
+            let authority_ends = clients.iter().flat_map(|file| &file.chain).map(end_of).collect();
+            Ok::<_, String>(Arc::new(Port {
+                config,
+                verifier,
+                authority_ends,
+            }))
+        };
+        let public = for_port(Audience::Public, &["h2", "http/1.1"])?;
+        let peers = for_port(Audience::Peers, &["h2"])?;
+        let observers = for_port(Audience::Observers, &["http/1.1"])?;
+        Ok(Loaded {
+            files,
+            own,
+            authority,
+            client_authority,
+            public,
+            peers,
+            observers,
+        })
+    }
+
+    fn serial_number(&self) -> Option<SerialNumber> {
+        presented(self.own.chain.first()?).ok().map(|own| own.serial)
+    }
+}
+
+fn roots(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities.iter().cloned());
+    Arc::new(roots)
+}
+
+/// Clients may show a certificate from the `trusted` authorities. Those of the nodes come first.
+fn verifier(
+    own: &Certificates,
+    trusted: &[&Certificates],
+    audience: Audience,
+    section: &TlsSection,
+) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    let Some(authority) = trusted.first() else {
+        return Ok(WebPkiClientVerifier::no_client_auth());
+    };
+    let required = match audience {
+        Audience::Public => section.require_client_cert,
+        Audience::Peers => true,
+        Audience::Observers => false,
+    };
+    let trusting = |authorities: &[CertificateDer<'static>]| {
+        let mut verifier = WebPkiClientVerifier::builder_with_provider(
+            roots(authorities),
+            Arc::new(ring::default_provider()),
+        );
+        if !required {
+            verifier = verifier.allow_unauthenticated();
+        }
+        verifier
+            .build()
+            .map_err(|error| format!("{} cannot be used: {error}", authority.what))
+    };
+    let all: Vec<_> = trusted.iter().flat_map(|file| file.chain.clone()).collect();
+    let of_clients = all[authority.chain.len()..]
+        .chunks(1)
+        .map(|one| Ok((life_of(&one[0]), trusting(one)?)));
+    let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
+    Ok(Arc::new(Incoming {
+        inner: trusting(&all)?,
+        of_nodes: trusting(&authority.chain)?,
+        of_clients: of_clients.collect::<Result<_, String>>()?,
+        node_names: own_name.into_iter().chain([section.peer_name.clone()]).collect(),
+        calls_check_dates: audience != Audience::Peers,
+    }))
+}
+
+/// How a port presents this node.
+fn server_config(
+    own: &Certificates,
+    key: &PrivateKeyDer<'_>,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, String> {
+    let failed = |error: rustls::Error| format!("{} cannot be used: {error}", own.what);
+    ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(failed)?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(own.chain.clone(), key.clone_key())
+        .map_err(failed)
+}
+
+impl Tls {
+    /// Reads the configured certificates. `None`: none are configured.
+    ///
+    /// # Errors
+    /// If a file is missing or cannot be used.
+    pub fn load(config: &Config) -> Result<Option<Self>, TransportError> {
+        let Some(section) = config.tls.clone() else {
+            return Ok(None);
+        };
+        let (loaded, tokens) = Files::read(&section)
+            .and_then(|files| Ok((Loaded::new(files, &section)?, Tokens::new(&section.issuers)?)))
+            .map_err(|message| TransportError::Certificate {
+                what: "the [tls] section cannot be used".into(),
+                message,
+            })?;
+        Ok(Some(Tls(Arc::new(Shared {
+            needs: needs(config, &section),
+            revoked: Revoked::default(),
+            expiring: Expiring::new(section.client_warning_days),
+            logged: Logged::default(),
+            tokens,
+            section,
+            in_use: RwLock::new(Arc::new(loaded)),
+            seen: Mutex::default(),
+            refused: Mutex::default(),
+        }))))
+    }
+
+    fn in_use(&self) -> Arc<Loaded> {
+        self.0.in_use.read().clone()
+    }
+
+    /// Reads the files again, and uses them for new connections if they have changed. Files may be
+    /// replaced one after the other. So they are used only after two readings have found the same,
+    /// or `at_once` if an operator asks for it.
+    pub async fn read_again(&self, at_once: bool) -> Reread {
+        let tls = self.clone();
+        // In a thread for blocking work, because a network file system may not answer.
+        let result = tokio::task::spawn_blocking(move || tls.compare(at_once))
+            .await
+            .unwrap_or_else(|error| Reread::Refused(error.to_string()));
+        if result != Reread::Changing {
+            let refused = match &result {
+                Reread::Refused(why) => Some(why.clone()),
+                _ => None,
+            };
+            *self.0.refused.lock() = refused;
+        }
+        result
+    }
+
+    fn compare(&self, at_once: bool) -> Reread {
+        let in_use = self.in_use();
+        let found = Files::read(&self.0.section);
+        let mut seen = self.0.seen.lock();
+        if found.as_ref().is_ok_and(|files| *files == in_use.files) {
+            *seen = None;
+            return Reread::Unchanged;
+        }
+        if !at_once && seen.as_ref() != Some(&found) {
+            *seen = Some(found);
+            return Reread::Changing;
+        }
+        match found.and_then(|files| self.replacement(files, &in_use)) {
+            Ok(loaded) => {
+                *seen = None;
+                *self.0.in_use.write() = Arc::new(loaded);
+                Reread::Taken
+            }
+            Err(why) => Reread::Refused(why),
+        }
+    }
+
+    /// Checks whether files can replace those in use. Others must accept the new certificate,
+    /// unless they reject the present one too.
+    fn replacement(&self, files: Files, in_use: &Loaded) -> Result<Loaded, String> {
+        let loaded = Loaded::new(files, &self.0.section)?;
+        let objections = self.objections_to(&loaded);
+        if !objections.is_empty() && self.objections_to(in_use).is_empty() {
+            return Err(objections.join("; "));
+        }
+        Ok(loaded)
+    }
+
+    /// Why the files are not in use, if they have changed and cannot be used.
+    pub fn refused(&self) -> Option<String> {
+        self.0.refused.lock().clone()
+    }
+
+    /// Why other nodes or clients will reject this node's certificate, one sentence per reason.
+    pub fn objections(&self) -> Vec<String> {
+        self.objections_to(&self.in_use())
+    }
+
+    fn objections_to(&self, loaded: &Loaded) -> Vec<String> {
+        let authority = loaded.authority.as_ref();
+        let mut found = objections(&loaded.own, authority, &self.0.needs, UnixTime::now());
+        if let Some(serial) = loaded.serial_number().filter(|serial| self.0.revoked.has(serial)) {
+            found.push(format!(
+                "{} with the serial number {serial} is revoked",
+                loaded.own.what
+            ));
+        }
+        found
+    }
+
+    /// The serial number of this node's certificate.
+    pub fn serial_number(&self) -> Option<SerialNumber> {
+        self.in_use().serial_number()
+    }
+
+    /// From now on, connections with other nodes refuse exactly these certificates. Returns whether
+    /// that is a change.
+    pub fn revoke(&self, serials: BTreeSet<SerialNumber>) -> bool {
+        self.0.revoked.replace(serials)
+    }
+
+    /// Whether this certificate is revoked.
+    pub(super) fn is_revoked(&self, serial: &SerialNumber) -> bool {
+        self.0.revoked.has(serial)
+    }
+
+    /// Whether this node's own certificate is revoked.
+    pub fn own_is_revoked(&self) -> bool {
+        self.serial_number()
+            .is_some_and(|serial| self.is_revoked(&serial))
+    }
+
+    /// Notes that the client with this name has called with a valid certificate.
+    pub fn note_use(&self, name: &str, certificate: &Presented, now: Millis) {
+        self.0.expiring.note(name, certificate, now);
+    }
+
+    /// A message for each certificate that clients use and that expires soon, the first to expire
+    /// at the beginning.
+    pub fn expiring_clients(&self, now: Millis) -> Vec<String> {
+        self.0.expiring.warnings(now, |serial| self.is_revoked(serial))
+    }
+
+    /// Logs why the certificate of a client or another node was refused, at most once per minute
+    /// for each cause.
+    pub fn log_refusal(&self, from: Option<IpAddr>, why: &str) {
+        if self.0.logged.is_new(why, Instant::now()) {
+            let from = from.map(tracing::field::display);
+            tracing::warn!(from, why, "a caller's certificate was refused");
+        }
+    }
+
+    /// A message for each host where clients are told to connect and that the node's certificate
+    /// does not name.
+    pub fn unnamed_hosts(&self) -> Vec<String> {
+        self.in_use().own.unnamed(&self.0.needs)
+    }
+
+    /// When the certificates in use expire: the first of each file.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        let in_use = self.in_use();
+        let authority = in_use.authority.as_ref();
+        let expiries = [
+            in_use.own.expiry("cert"),
+            authority.and_then(|authority| authority.expiry("ca")),
+            in_use
+                .client_authority
+                .as_ref()
+                .and_then(|authority| authority.expiry("client_ca")),
+        ];
+        expiries.into_iter().flatten().collect()
+    }
+
+    /// A message if all authorities for clients are outside their dates. Such a file is used even
+    /// so, because the earlier one may have an authority that must no longer count.
+    pub fn clients_locked_out(&self) -> Option<String> {
+        let in_use = self.in_use();
+        let file = in_use.client_authority.as_ref()?;
+        let is_valid = |one| life_of(one).contains(&UnixTime::now());
+        (!file.chain.iter().any(is_valid))
+            .then(|| format!("{} has no authority that is valid now", file.what))
+    }
+
+    /// Whether clients are asked for certificates, which give them their names.
+    pub(super) fn asks_for_certificates(&self) -> bool {
+        self.0.section.ca.is_some()
+    }
+
+    /// The identity that the client of this call showed.
+    pub fn shown(&self, extensions: &Extensions) -> Shown {
+        if !self.asks_for_certificates() {
+            return Shown::NotAsked;
+        }
+        match Client::certificate(extensions) {
+            None => Shown::Nothing,
+            Some(shown) => client_name(shown, self.peer_name(), self.0.section.client_name)
+                .map_or(Shown::Nameless, Shown::Name),
+        }
+    }
+
+    /// The token of a call. `None`: it has none, or this node has no issuers.
+    pub fn token(
+        &self,
+        metadata: &MetadataMap,
+        extensions: &Extensions,
+        clock: &dyn Clock,
+    ) -> Result<Option<Arc<Token>>, Problem> {
+        let Some(tokens) = &self.0.tokens else {
+            return Ok(None);
+        };
+        let wrong = extensions
+            .get::<Client>()
+            .map(|client| client.wrong_signatures.clone());
+        tokens.of_call(metadata, &wrong.unwrap_or_default(), clock.now())
+    }
+
+    /// Keeps the keys of all issuers up to date. Returns at once if there are none.
+    pub async fn follow_issuers(&self) {
+        if let Some(tokens) = &self.0.tokens {
+            tokens.follow_issuers().await;
+        }
+    }
+
+    /// A message for each issuer whose keys cannot be read.
+    pub fn issuer_troubles(&self) -> Vec<String> {
+        self.0.tokens.as_ref().map_or_else(Vec::new, Tokens::troubles)
+    }
+
+    /// The DNS name that every node's certificate has.
+    pub(super) fn peer_name(&self) -> &str {
+        &self.0.section.peer_name
+    }
+
+    /// How a new connection is accepted.
+    pub(super) fn for_server(&self, audience: Audience) -> Arc<Port> {
+        let in_use = self.in_use();
+        match audience {
+            Audience::Public => in_use.public.clone(),
+            Audience::Peers => in_use.peers.clone(),
+            Audience::Observers => in_use.observers.clone(),
+        }
+    }
+
+    /// Adds TLS to a connection to another node, with the certificates that are in use now.
+    pub(super) fn secure(&self, endpoint: Endpoint) -> Result<Endpoint, String> {
+        let in_use = self.in_use();
+        let config = ClientTlsConfig::new()
+            .domain_name(self.peer_name())
+            .identity(Identity::from_pem(&in_use.files.certificate, &in_use.files.key));
+        let secured = match &in_use.authority {
+            None => endpoint.tls_config(config),
+            Some(authority) => {
+                let provider = Arc::new(ring::default_provider());
+                let inner =
+                    WebPkiServerVerifier::builder_with_provider(roots(&authority.chain), provider).build();
+                let verifier = Outgoing {
+                    inner: inner.map_err(|error| error.to_string())?,
+                    revoked: self.0.revoked.clone(),
+                };
+                endpoint.tls_config_with_verifier(config, Arc::new(verifier))
+            }
+        };
+        secured.map_err(|error| error.to_string())
+    }
+
+    /// How Raft connects to other nodes. `None` if the `[tls]` section has no `ca`, which only a
+    /// cluster of one node may omit.
+    pub fn for_peers(&self) -> Option<PeerTls> {
+        let tls = self.clone();
+        self.asks_for_certificates()
+            .then(|| PeerTls(Arc::new(move |endpoint| tls.secure(endpoint))))
+    }
+}
+
+/// What others expect of this node's certificate.
+fn needs(config: &Config, section: &TlsSection) -> Needs {
+    let members = &config.cluster.initial_members;
+    let host = |address: &str| {
+        let (host, _) = address.rsplit_once(':')?;
+        Some(host.trim_matches(['[', ']']).to_owned())
+    };
+    let me = members.iter().filter(|member| member.id == config.node.id);
+    Needs {
+        // A node without this list joins a cluster that exists.
+        peers: members.len() != 1,
+        peer_name: section.peer_name.clone(),
+        hosts: me.filter_map(|member| host(&member.client)).collect(),
+    }
+}

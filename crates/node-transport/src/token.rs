@@ -1,0 +1,56 @@
+//! A bearer token that this node has verified. Its text is not kept, and no error repeats a part
+//! of it.
+
+use std::fmt::Display;
+use std::sync::{Arc, Weak};
+
+use holdfast_types::{Caller, Millis};
+use holdfast_wire::convert::time;
+use holdfast_wire::status::{Problem, Reason};
+
+/// What a verified token says.
+#[derive(Debug)]
+pub struct Token {
+    pub caller: Caller,
+    expires: Millis,
+    /// Lives as long as the issuer publishes the key that has signed the token.
+    trust: Weak<()>,
+}
+
+impl Token {
+    pub(super) fn new(caller: Caller, expires: Millis, trust: &Arc<()>) -> Self {
+        let trust = Arc::downgrade(trust);
+        Token {
+            caller,
+            expires,
+            trust,
+        }
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.trust.strong_count() > 0
+    }
+
+    /// Refuses the token once it has expired, or its issuer has withdrawn its key.
+    pub fn check(&self, now: Millis) -> Result<(), Problem> {
+        if !self.has_key() {
+            // The libraries go on with a newer token after this reason.
+            let why = "the token has ended, because its issuer has withdrawn its key; use a new one";
+            return Err(Problem::new(Reason::TokenExpired, why));
+        }
+        require_unexpired(self.expires, now)
+    }
+}
+
+pub(super) fn require_unexpired(expires: Millis, now: Millis) -> Result<(), Problem> {
+    if now < expires {
+        return Ok(());
+    }
+    let why = format!("the token expired on {}; use a new one", time::timestamp(expires));
+    Err(Problem::new(Reason::TokenExpired, why))
+}
+
+/// The refusal of a token. `cause` is one word, for programs and the audit log.
+pub(super) fn invalid(cause: &str, what: impl Display) -> Problem {
+    Problem::new(Reason::TokenInvalid, format!("the token {what}")).fact("cause", cause)
+}

@@ -1,0 +1,170 @@
+//! Finds the caller of a bearer token.
+//!
+//! A call never waits here. Known tokens come from a cache, and keys are fetched in the background.
+//! The claims are checked before the signature, because only the signature is expensive.
+
+mod claims;
+mod fetching;
+mod issuer;
+mod signatures;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_api::{TOKEN_BYTES_MAX, TOKEN_KEY};
+use holdfast_node_config::IssuerSection;
+use holdfast_types::Millis;
+use holdfast_wire::status::{Problem, Reason};
+use jsonwebtoken::AlgorithmFamily;
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+use tonic::metadata::MetadataMap;
+
+use self::claims::Claims;
+use self::issuer::Issuer;
+use super::token::{Token, invalid};
+
+/// Maximum number of cached tokens. Each takes less than 500 bytes.
+const KNOWN_MAX: usize = 20_000;
+/// How many wrong signatures are checked for one connection in a second. More would take the CPU
+/// time of other callers. A new connection costs its client a handshake.
+const WRONG_SIGNATURES_MAX: u32 = 10;
+
+/// The issuers that this node trusts, and the tokens that it has accepted.
+pub(super) struct Tokens {
+    issuers: Vec<Issuer>,
+    known: Cache<blake3::Hash, Arc<Token>>,
+}
+
+/// The wrong signatures of one connection: when their second began, and their number.
+#[derive(Default)]
+pub(super) struct WrongSignatures(Mutex<Option<(Instant, u32)>>);
+
+impl WrongSignatures {
+    /// Adds to those of this second, and returns their number.
+    fn add(&self, more: u32) -> u32 {
+        let mut counted = self.0.lock();
+        counted.take_if(|(began, _)| began.elapsed() >= Duration::from_secs(1));
+        let (_, count) = counted.get_or_insert((Instant::now(), 0));
+        *count += more;
+        *count
+    }
+}
+
+impl Tokens {
+    /// `None`: there are no issuers.
+    ///
+    /// # Errors
+    /// If a file with keys or an address cannot be used.
+    pub(super) fn new(issuers: &[IssuerSection]) -> Result<Option<Self>, String> {
+        let issuers: Vec<_> = issuers.iter().map(Issuer::new).collect::<Result<_, _>>()?;
+        Ok((!issuers.is_empty()).then(|| Tokens {
+            issuers,
+            known: Cache::new(KNOWN_MAX),
+        }))
+    }
+
+    /// The token of a call, if it has one. It may have expired: see [`Token::check`].
+    pub(super) fn of_call(
+        &self,
+        metadata: &MetadataMap,
+        wrong: &WrongSignatures,
+        now: Millis,
+    ) -> Result<Option<Arc<Token>>, Problem> {
+        let mut headers = ["authorization", TOKEN_KEY]
+            .into_iter()
+            .flat_map(|key| metadata.get_all(key));
+        let Some(header) = headers.next() else {
+            return Ok(None);
+        };
+        let text = match header.as_bytes().split_at_checked("Bearer ".len()) {
+            Some((scheme, text)) if scheme.eq_ignore_ascii_case(b"Bearer ") && headers.next().is_none() => {
+                text.trim_ascii()
+            }
+            _ => {
+                return Err(invalid(
+                    "format",
+                    "must be in one header, `authorization` or `holdfast-authorization`, as `Bearer TOKEN`",
+                ));
+            }
+        };
+        if text.len() > TOKEN_BYTES_MAX {
+            return Err(invalid("size", format!("has more than {TOKEN_BYTES_MAX} bytes")));
+        }
+        let hash = blake3::hash(text);
+        if let Some(known) = self.known.get(&hash).filter(|known| known.has_key()) {
+            return Ok(Some(known));
+        }
+        let token = Arc::new(self.verify(text, wrong, now)?);
+        self.known.insert(hash, token.clone());
+        Ok(Some(token))
+    }
+
+    fn verify(&self, text: &[u8], wrong: &WrongSignatures, now: Millis) -> Result<Token, Problem> {
+        let claims = Claims::unverified(text)?;
+        let header = jsonwebtoken::decode_header(text).ok();
+        let Some(header) = header.filter(|header| header.alg.family() != AlgorithmFamily::Hmac) else {
+            return Err(invalid(
+                "algorithm",
+                "must be signed with RSA, ES256, ES384 or EdDSA",
+            ));
+        };
+        if header.crit.is_some() {
+            return Err(invalid(
+                "format",
+                "has extensions in `crit`, which Holdfast does not know",
+            ));
+        }
+        let issuer = self.issuer_of(&claims)?;
+        let (caller, expires) = (claims.caller(&issuer.section)?, claims.expiry(now)?);
+        let keys = issuer.keys_for(&header);
+        if keys.is_empty() {
+            return Err(issuer.lacks_key(claims.issued()));
+        }
+        if wrong.add(0) >= WRONG_SIGNATURES_MAX {
+            let why =
+                "the token was not checked, because this connection has sent too many with wrong signatures";
+            return Err(Problem::new(Reason::TokenNotChecked, why));
+        }
+        match keys
+            .iter()
+            .find(|key| signatures::is_right(text, header.alg, &key.public))
+        {
+            Some(key) => Ok(Token::new(caller, expires, &key.trust)),
+            None => {
+                wrong.add(1);
+                // The issuer may have a new key under the same ID, or under none.
+                issuer.wake();
+                Err(invalid("signature", "has a wrong signature"))
+            }
+        }
+    }
+
+    fn issuer_of(&self, claims: &Claims) -> Result<&Issuer, Problem> {
+        let named = || {
+            self.issuers
+                .iter()
+                .filter(|one| claims.is_from(&one.section.issuer))
+        };
+        let Some(first) = named().next() else {
+            return Err(invalid("issuer", "is from an issuer that is not in tls.issuers"));
+        };
+        let found = named().find(|one| claims.is_for(&one.section.audience));
+        found.ok_or_else(|| {
+            invalid(
+                "audience",
+                format!("lacks the audience {:?}", first.section.audience),
+            )
+        })
+    }
+
+    /// Keeps the keys of all issuers up to date.
+    pub(super) async fn follow_issuers(&self) {
+        futures::future::join_all(self.issuers.iter().map(Issuer::follow)).await;
+    }
+
+    /// A message for each issuer whose keys cannot be read.
+    pub(super) fn troubles(&self) -> Vec<String> {
+        self.issuers.iter().filter_map(Issuer::trouble).collect()
+    }
+}

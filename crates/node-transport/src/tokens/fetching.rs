@@ -1,0 +1,122 @@
+//! Reads an issuer's key set from a file, from an address, or through OpenID Connect Discovery.
+
+use std::error::Error;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_node_config::IssuerSection;
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{Certificate, Client, Url};
+use serde_json::Value;
+
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(super) async fn key_set(section: &IssuerSection) -> Result<Value, String> {
+    if let Some(file) = section.keys_file.clone() {
+        return with_files(move || from_file(&file)).await;
+    }
+    let first = get(section, first_address(section)?).await?;
+    if section.keys_url.is_some() {
+        return Ok(first);
+    }
+    if first["issuer"] != section.issuer {
+        return Err(format!(
+            "its server calls itself {:.200}",
+            first["issuer"].to_string()
+        ));
+    }
+    let keys = first["jwks_uri"]
+        .as_str()
+        .ok_or("its server names no `jwks_uri`")?;
+    if section.issuer.starts_with("https:") && !keys.starts_with("https:") {
+        return Err("its `jwks_uri` must begin with https://".into());
+    }
+    get(section, address(keys)?).await
+}
+
+pub(super) fn from_file(file: &Path) -> Result<Value, String> {
+    serde_json::from_str(&text_of(file)?).map_err(|error| format!("{} is not JSON: {error}", file.display()))
+}
+
+/// The address of the keys, or of the document that names it.
+pub(super) fn first_address(section: &IssuerSection) -> Result<Url, String> {
+    let discovery = format!(
+        "{}/.well-known/openid-configuration",
+        section.issuer.trim_end_matches('/')
+    );
+    address(section.keys_url.as_ref().unwrap_or(&discovery))
+}
+
+/// Refuses an address at which a person on the network could replace the keys.
+fn address(text: &str) -> Result<Url, String> {
+    let is_safe = |url: &Url| {
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        url.password().is_none() && (url.scheme() == "https" || (url.scheme() == "http" && is_loopback))
+    };
+    let url = Url::parse(text).ok().filter(is_safe);
+    url.ok_or_else(|| {
+        "its keys need an address with https:// and without a password; set keys_url or keys_file".into()
+    })
+}
+
+async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
+    let (section, is_plain) = (section.clone(), url.scheme() == "http");
+    let client = with_files(move || client(&section, is_plain)).await?;
+    let failed = |error: reqwest::Error| format!("{url}: {}", innermost(&error));
+    let mut answer = client.get(url.clone()).send().await.map_err(failed)?;
+    if !answer.status().is_success() {
+        return Err(format!("{url} answers with {}", answer.status()));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = answer.chunk().await.map_err(failed)? {
+        if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+            return Err(format!("{url} sends more than {ANSWER_BYTES_MAX} bytes"));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    serde_json::from_slice(&body).map_err(|error| format!("{url} does not send JSON: {error}"))
+}
+
+/// Each fetch has a new client, because the files of its authority and its token are renewed.
+fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
+    // This fails if the process has a default provider already, which is fine.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = Client::builder()
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(ANSWER_TIME_MAX);
+    if is_plain {
+        builder = builder.no_proxy().tls_certs_only([]);
+    } else if let Some(file) = &section.ca {
+        let authorities = Certificate::from_pem_bundle(text_of(file)?.as_bytes());
+        builder = builder.tls_certs_only(authorities.map_err(|_| format!("{} is not PEM", file.display()))?);
+    }
+    if let Some(file) = &section.token_file {
+        let header = HeaderValue::try_from(format!("Bearer {}", text_of(file)?));
+        let mut header = header.map_err(|_| format!("{} has no token", file.display()))?;
+        header.set_sensitive(true);
+        builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, header)]));
+    }
+    builder.build().map_err(|error| innermost(&error))
+}
+
+/// Runs in a thread for blocking work, because a network file system may not answer.
+async fn with_files<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| error.to_string())?
+}
+
+fn text_of(file: &Path) -> Result<String, String> {
+    let text =
+        std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+}
+
+fn innermost(error: &(dyn Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), innermost)
+}

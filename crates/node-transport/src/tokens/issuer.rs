@@ -1,0 +1,166 @@
+//! The keys of one issuer. They stay in use while the issuer cannot be reached.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node_base::clock::SystemClock;
+use holdfast_node_config::IssuerSection;
+use holdfast_types::{Clock, Millis};
+use holdfast_wire::status::{Problem, Reason};
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header};
+use parking_lot::RwLock;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::Notify;
+
+use super::fetching;
+use crate::token::invalid;
+
+/// The shortest time between two fetches, however many tokens have unknown keys.
+const PAUSE_MS: u64 = 5_000;
+/// How much longer the next fetch waits if nothing asks for it.
+const REST: Duration = Duration::from_secs(55);
+
+pub(super) struct Issuer {
+    pub(super) section: IssuerSection,
+    state: RwLock<State>,
+    wanted: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    keys: Vec<Arc<Key>>,
+    /// When the fetch of these keys began.
+    fetched: Millis,
+    /// Why the last fetch has failed.
+    trouble: Option<String>,
+}
+
+/// A public key for signatures.
+pub(super) struct Key {
+    published: Jwk,
+    pub(super) public: DecodingKey,
+    /// The tokens of this key end when this is dropped.
+    pub(super) trust: Arc<()>,
+}
+
+impl Key {
+    /// `None`: it is for encryption, symmetric, or of an unknown type. RFC 7517 has those ignored.
+    fn read(json: &Value) -> Option<Self> {
+        let published = Jwk::deserialize(json).ok()?;
+        let public = DecodingKey::from_jwk(&published).ok()?;
+        let signs = matches!(
+            published.common.public_key_use,
+            None | Some(PublicKeyUse::Signature)
+        );
+        (signs && public.family() != AlgorithmFamily::Hmac).then(|| Key {
+            published,
+            public,
+            trust: Arc::default(),
+        })
+    }
+
+    fn fits(&self, header: &Header) -> bool {
+        let about = &self.published.common;
+        (header.kid.is_none() || header.kid == about.key_id)
+            && self.public.family() == header.alg.family()
+            && about
+                .key_algorithm
+                .as_ref()
+                .is_none_or(|only| *only == header.alg.into())
+    }
+}
+
+impl Issuer {
+    /// Reads a file with keys at once, so that a mistake in it stops the start.
+    pub(super) fn new(section: &IssuerSection) -> Result<Self, String> {
+        let issuer = Issuer {
+            section: section.clone(),
+            state: RwLock::default(),
+            wanted: Notify::new(),
+        };
+        let checked = match &section.keys_file {
+            Some(file) => fetching::from_file(file).and_then(|set| issuer.take(&set, Millis(0))),
+            None => fetching::first_address(section).map(drop),
+        };
+        checked.map_err(|why| format!("issuer {}: {why}", section.name))?;
+        Ok(issuer)
+    }
+
+    /// The keys that may have signed a token with this header.
+    pub(super) fn keys_for(&self, header: &Header) -> Vec<Arc<Key>> {
+        let state = self.state.read();
+        state
+            .keys
+            .iter()
+            .filter(|key| key.fits(header))
+            .cloned()
+            .collect()
+    }
+
+    /// The refusal of a token with an unknown key. It is final only if the keys are fresh, and
+    /// newer than the token.
+    pub(super) fn lacks_key(&self, issued: Option<Millis>) -> Problem {
+        let (name, fetched) = (&self.section.name, self.state.read().fetched);
+        // Times in tokens are rounded down to seconds.
+        let is_older = issued.is_none_or(|issued| issued.plus(1_000) <= fetched);
+        if is_older && SystemClock.now() < fetched.plus(PAUSE_MS) {
+            return invalid(
+                "key",
+                format!("has a key that the issuer {name} does not publish"),
+            );
+        }
+        self.wake();
+        let why = format!("this node does not know the token's key, and is asking the issuer {name} for it");
+        Problem::new(Reason::TokenNotChecked, why)
+    }
+
+    /// Has the keys fetched as soon as the pause allows.
+    pub(super) fn wake(&self) {
+        self.wanted.notify_one();
+    }
+
+    pub(super) fn trouble(&self) -> Option<String> {
+        let why = self.state.read().trouble.clone()?;
+        Some(format!(
+            "the keys of the issuer {} cannot be read: {why}",
+            self.section.name
+        ))
+    }
+
+    /// Fetches the keys again and again.
+    pub(super) async fn follow(&self) {
+        loop {
+            let began = SystemClock.now();
+            let taken = fetching::key_set(&self.section)
+                .await
+                .and_then(|set| self.take(&set, began));
+            let has_keys = taken.is_ok();
+            self.state.write().trouble = taken.err();
+            tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
+            if has_keys {
+                drop(tokio::time::timeout(REST, self.wanted.notified()).await);
+            }
+        }
+    }
+
+    /// Replaces the keys. Even an empty set counts, because an issuer may withdraw all keys.
+    fn take(&self, set: &Value, fetched: Millis) -> Result<(), String> {
+        let published = set["keys"]
+            .as_array()
+            .ok_or("this is no JSON Web Key Set: it lacks the list `keys`")?;
+        let keys: Vec<Key> = published.iter().filter_map(Key::read).collect();
+        let mut state = self.state.write();
+        let kept = |new: Key| {
+            let known = state.keys.iter().find(|known| known.published == new.published);
+            known.cloned().unwrap_or_else(|| Arc::new(new))
+        };
+        state.keys = keys.into_iter().map(kept).collect();
+        state.fetched = fetched;
+        match state.keys.is_empty() {
+            true => Err("the set has no public key for signatures".into()),
+            false => Ok(()),
+        }
+    }
+}

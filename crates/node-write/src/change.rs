@@ -1,0 +1,130 @@
+//! Changes of rows that no request about an account makes: rules, records and sweeps.
+//!
+//! The leader reads the rows, decides, and proposes the new rows with guards for those that it has
+//! read. If another change came first, a guard fails, and the leader decides again.
+
+use std::sync::Arc;
+
+use holdfast_machine::Mutation;
+use holdfast_markers::reached;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::fence;
+use holdfast_node_shard::reads::read_barrier;
+use holdfast_storage::engine::View;
+use holdfast_types::Feature;
+use holdfast_wire::status::Reason;
+
+use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
+use super::{Writer, feature_level};
+
+/// How many times a change is attempted while other requests change its rows, too.
+const ATTEMPTS: u32 = 5;
+
+/// The rows on which a change is decided.
+#[derive(Debug, Clone, Copy)]
+pub enum Basis {
+    /// Those that this node has applied. A leader that was deposed without noticing may lack some
+    /// changes, but it cannot write either.
+    Applied,
+    /// All that were acknowledged. An answer that writes nothing, such as a stale etag, needs this.
+    /// It is for the changes of callers, so a replaced cluster refuses it.
+    Acknowledged(Deadline),
+}
+
+/// What a change has decided: the rows to write, if any, and the value for its caller.
+pub struct Decision<T> {
+    mutation: Option<Mutation>,
+    needed: Option<(Feature, Deadline)>,
+    value: T,
+}
+
+impl<T> Decision<T> {
+    /// The rows stay as they are.
+    pub fn keep(value: T) -> Self {
+        Decision {
+            mutation: None,
+            needed: None,
+            value,
+        }
+    }
+
+    pub fn write(mutation: Mutation, value: T) -> Self {
+        let mutation = Some(mutation);
+        Decision {
+            mutation,
+            ..Decision::keep(value)
+        }
+    }
+
+    /// The rows are written only if the cluster has this feature, or gets it in time.
+    pub fn needing(self, feature: Feature, deadline: Deadline) -> Self {
+        let needed = Some((feature, deadline));
+        Decision { needed, ..self }
+    }
+}
+
+/// The result of a change.
+pub struct Changed<T> {
+    /// The value of the last decision.
+    pub value: T,
+    /// The log index at which the rows are as decided.
+    pub index: u64,
+    pub is_written: bool,
+}
+
+impl Writer {
+    /// Changes rows as `decide` says. It may be called more than once, so it must have no effects.
+    /// `what` names the rows for people. This node must lead.
+    pub async fn change<T>(
+        &self,
+        what: &str,
+        basis: Basis,
+        decide: impl Fn(&Arc<dyn View>) -> Result<Decision<T>, Failure>,
+    ) -> Result<Changed<T>, Failure> {
+        let shard = &self.shard;
+        for _ in 0..ATTEMPTS {
+            if let Basis::Acknowledged(deadline) = basis {
+                read_barrier(shard, deadline).await?;
+            }
+            let term = leading(shard)?;
+            let view = shard.group.view_at();
+            let (view, mut index) = view.map_err(|error| shard.stop_on_unreadable_row(&error))?;
+            let Decision {
+                mutation,
+                needed,
+                value,
+            } = decide(&view)?;
+            drop(view);
+            if let (Basis::Acknowledged(_), Some(_)) = (basis, &mutation) {
+                fence::refuse(shard.successor().as_deref())?;
+            }
+            if let Some((feature, deadline)) = needed {
+                feature_level::ensure(self, feature, deadline).await?;
+            }
+            let is_written = mutation.is_some();
+            if let Some(mutation) = mutation {
+                match proposal_outcome(propose(self, mutation, term).await)? {
+                    ProposalOutcome::Applied { index: applied } => index = applied,
+                    ProposalOutcome::LookAgain => {
+                        reached!("change.decided-again");
+                        continue;
+                    }
+                }
+            }
+            return Ok(Changed {
+                value,
+                index,
+                is_written,
+            });
+        }
+        let why = format!("other requests keep changing {what}");
+        Err(Failure::new(Reason::Contention, why))
+    }
+
+    /// Proposes a mutation in this term. Returns whether its guards held.
+    pub async fn mutate(&self, mutation: Mutation, term: u64) -> Result<bool, Failure> {
+        let outcome = proposal_outcome(propose(self, mutation, term).await)?;
+        Ok(matches!(outcome, ProposalOutcome::Applied { .. }))
+    }
+}

@@ -1,0 +1,267 @@
+//! The evaluation of a request on the leader, and the answer that follows from it.
+
+use holdfast_backup::time_text;
+use holdfast_storage::engine::EngineError;
+use std::collections::BTreeSet;
+
+use holdfast_accounts::{
+    self as accounts, EvaluateError, Evaluation, ItemsDone, Outcome, Plan, Request, Right, View as _,
+};
+use holdfast_markers::planted;
+use holdfast_node_base::clock::EXPIRY_LATE_MS_MAX;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::EVALUATIONS_TOTAL;
+use holdfast_node_shard::node::Node;
+use holdfast_node_shard::{Shard, collections, rules};
+use holdfast_storage::schema::RowView;
+use holdfast_types::{
+    AccessRules, Account, AccountState, ClockDoubt, Millis, Realm, Refusal, Rejection, Role, Stamp, span_text,
+};
+use holdfast_wire::status::{Problem, Reason};
+
+use crate::jobs::{Answer, Done};
+
+/// How many times a request is evaluated before it fails because of contention.
+pub(crate) const ATTEMPTS: u32 = 6;
+
+/// Why a request has no plan.
+pub(crate) enum NoPlan {
+    /// An earlier call has carried it out, with this answer.
+    Replayed(Box<Answer>),
+    Rejected(Rejection),
+    /// Stored rows contradict each other.
+    Inconsistent(String),
+}
+
+/// The stamp after which a request is evaluated, if `last` is the newest one. The log clock stands
+/// still in an outage. The first request afterwards moves it, so that it uses nothing that has
+/// expired in the outage. Its entry has a later stamp, so the log agrees once it takes effect.
+pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
+    let is_behind = last.millis().plus(EXPIRY_LATE_MS_MAX) < wall;
+    if is_behind && !planted!("expiry-by-stale-clock") {
+        last.next(wall)
+    } else {
+        last
+    }
+}
+
+/// Evaluates the request on these rows, at this time. This has no effects.
+pub(crate) fn evaluate_on(
+    rows: &RowView,
+    wall: Millis,
+    log_clock: Millis,
+    doubt: ClockDoubt,
+    request: &Request,
+) -> Result<Result<Plan, NoPlan>, EngineError> {
+    let context = accounts::Context {
+        realm: rows.realm(),
+        now: wall.max(log_clock),
+        log_clock,
+        doubt,
+    };
+    Ok(match accounts::evaluate(rows, &context, request) {
+        Ok(Evaluation::Propose(plan)) => Ok(*plan),
+        Ok(Evaluation::Replay(record)) => Err(replayed(rows, request, record)?),
+        Err(EvaluateError::Rejected(rejection)) => Err(NoPlan::Rejected(rejection)),
+        Err(EvaluateError::Inconsistent(what)) => Err(NoPlan::Inconsistent(what)),
+        Err(EvaluateError::View(error)) => return Err(error),
+    })
+}
+
+impl NoPlan {
+    /// The outcome for the metrics, and the answer. Fails if the request could not be evaluated.
+    pub(crate) fn answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
+        match self {
+            NoPlan::Replayed(answer) => Ok(("replayed", *answer)),
+            NoPlan::Rejected(rejection) => Ok(("rejected", Err(rejected(shard, request, &rejection)))),
+            NoPlan::Inconsistent(what) => {
+                let trace_id = &request.actor.trace_id;
+                tracing::error!(what, trace_id, "stored rows contradict each other");
+                Err(Failure::new(
+                    Reason::Internal,
+                    "stored rows contradict each other; see the node's log",
+                ))
+            }
+        }
+    }
+}
+
+/// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
+/// passes here, so no method is a detour around the role of another.
+pub(crate) fn allow(
+    shard: &Shard,
+    request: &Request,
+    realm: &Realm,
+    rights: &BTreeSet<Right>,
+) -> Result<(), Failure> {
+    let caller = &request.caller;
+    // The collections may have changed since the call was admitted.
+    if let Some(transaction) = request.operation.transaction() {
+        collections::require_for(shard, caller, realm, transaction)?;
+    }
+    rights.iter().try_for_each(|right| match right {
+        Right::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),
+        Right::Hold => rules::require(shard, caller, Some(&realm.id), &[]),
+        Right::Exceed { what, limit, actual } => rules::require(shard, caller, Some(&realm.id), &[]).map_err(|_| {
+            let why = format!("{what} would be {actual}, but the collection allows {limit}; only an operator can restore more");
+            let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("name", why);
+            problem.fact("what", what).fact("limit", limit).fact("actual", actual).into()
+        }),
+        Right::MergeItems(name) => collections::require_to_merge(shard, caller, realm, name),
+    })
+}
+
+/// Refuses the plan of a stopped caller. A retry of an earlier request has no plan, and so gets its
+/// result. What Holdfast does by itself has no request id, and cannot be stopped.
+pub(crate) fn refuse_stopped(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
+    let caller = request.caller.as_str();
+    if !rules.stopped.contains_key(caller)
+        || request.request_id.is_none()
+        || planted!("stopped-caller-writes")
+    {
+        return Ok(());
+    }
+    let why = format!("an operator has stopped the writes of {caller:?}");
+    Err(Problem::new(Reason::CallerStopped, why).fact("caller", caller))
+}
+
+/// Refuses a request that adds data while the disks are nearly full.
+pub(crate) fn room_for(node: &Node, request: &Request) -> Result<(), Failure> {
+    match request.operation.creates() {
+        true => node.room_to_grow(),
+        false => Ok(()),
+    }
+}
+
+/// The answer to a request whose plan is applied at `index`.
+pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
+    let (revision, action, items) = parts(plan.outcome, request)?;
+    let account = plan.account_after.ok_or_else(|| {
+        Failure::new(
+            Reason::Internal,
+            "an accepted change has no account; see the node's log",
+        )
+    })?;
+    Ok(Done {
+        account,
+        revision,
+        action,
+        items,
+        taken: plan.taken,
+        credentials_ignored: plan.credentials_ignored,
+        realm: request.realm,
+        index,
+    })
+}
+
+/// The account's revision, and what an import or a transaction has done.
+fn parts(
+    outcome: Outcome,
+    request: &Request,
+) -> Result<(u64, Option<accounts::ImportAction>, ItemsDone), Problem> {
+    match outcome {
+        Outcome::Done { revision, action, .. } => Ok((revision, action, ItemsDone::default())),
+        Outcome::Transacted { revision, items, .. } => Ok((revision, None, items)),
+        Outcome::Refused { refusal, .. } => Err(Problem::refused(&refusal, &request.operation)),
+    }
+}
+
+/// The answer to a request that an earlier call carried out. Its log index is not known yet.
+fn replayed(
+    rows: &RowView,
+    request: &Request,
+    record: accounts::RequestRecord,
+) -> Result<NoPlan, EngineError> {
+    let failed = |problem: Problem| Ok(NoPlan::Replayed(Box::new(Err(problem.into()))));
+    let (Outcome::Done { account, .. }
+    | Outcome::Transacted { account, .. }
+    | Outcome::Refused { account, .. }) = &record.outcome;
+    let id = account.clone();
+    let (revision, action, items) = match parts(record.outcome, request) {
+        Ok(parts) => parts,
+        Err(refused) => return failed(refused),
+    };
+    let account = match id.is_realm() {
+        true => Some(Account::of_realm()),
+        false => rows.account(&id)?.map(|found| found.value),
+    };
+    let Some(account) = account else {
+        return Ok(NoPlan::Inconsistent("a recorded change has no account".into()));
+    };
+    let taken = match request.operation.transaction() {
+        Some(all) => accounts::taken_by(rows, all, &id, &items)?,
+        None => Some(Vec::new()),
+    };
+    let taken = match taken {
+        Some(taken) => taken,
+        // This says that the request has left no effect, which is not true of other accounts.
+        None if account.state() == AccountState::Deleted && items.parts.is_empty() => {
+            return failed(Problem::refused(&Refusal::AccountPurged, &request.operation));
+        }
+        None => {
+            let why = "this request has taken the item, but its value is no longer kept";
+            return failed(Problem::new(Reason::RequestIdExpired, why).of_request_id());
+        }
+    };
+    Ok(NoPlan::Replayed(Box::new(Ok(Done {
+        account,
+        revision,
+        action,
+        items,
+        taken,
+        credentials_ignored: 0,
+        realm: request.realm,
+        index: 0,
+    }))))
+}
+
+/// The failure for a rejected request. If the request id is expired or from the future, the failure
+/// includes the creation time in the id and this node's time. With these, the caller can find out
+/// whether the clock of its machine is wrong.
+pub(super) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
+    let (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) =
+        (rejection, request.request_id)
+    else {
+        return Problem::rejected(rejection).into();
+    };
+    let now = shard.time();
+    let problem = match rejection {
+        Rejection::RequestIdExpired { oldest } if *oldest > now.time || now.lead_ms() > 0 => {
+            let ahead_ms = now.lead_ms().max(oldest.0.saturating_sub(now.time.0));
+            let why = format!(
+                "request ids from before {} are refused, because the cluster's time is or was {} ahead of its \
+                 machines' clocks; the alarm CLOCK_LEAPT says what to do",
+                time_text(*oldest),
+                span_text(ahead_ms)
+            );
+            let problem = Problem::new(Reason::RequestIdExpired, why).fact("oldest_birth_ms", oldest.0);
+            problem.fact("cluster_ahead_ms", ahead_ms).of_request_id()
+        }
+        _ => Problem::rejected(rejection),
+    };
+    problem
+        .fact("birth_ms", id.birth().0)
+        .fact("now_ms", now.time.0)
+        .into()
+}
+
+/// The failure of a request that was evaluated too often.
+pub(crate) fn contended() -> Failure {
+    count("contended");
+    Failure::new(
+        Reason::Contention,
+        "other requests kept changing the same records; this request had no effect",
+    )
+}
+
+/// The outcome of an evaluation with this answer from [`applied`], for the metrics.
+pub(crate) fn outcome(answer: &Answer) -> &'static str {
+    match answer {
+        Ok(_) => "applied",
+        Err(_) => "refused",
+    }
+}
+
+pub(crate) fn count(outcome: &'static str) {
+    metrics::counter!(EVALUATIONS_TOTAL, "outcome" => outcome).increment(1);
+}

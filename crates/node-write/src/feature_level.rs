@@ -1,0 +1,255 @@
+//! The feature level: whether all members can read what this node is about to write.
+//!
+//! During a rolling upgrade, members of two releases share one log. An operation whose rows the
+//! older release cannot read needs a higher feature level. The leader raises the cluster's level
+//! only if all members have reported that they support it, and only when the upgrade is *final*.
+//! That is the case when
+//!
+//! - an operator has said so (`FinalizeUpgrade`), or
+//! - all members have run the new release for `automation.finalize_upgrade_after_s` without a
+//!   restart, or
+//! - the cluster was created with this level. Then there is no earlier release to go back to. Such
+//!   a cluster has the level from the start, unless a founder was missing.
+//!
+//! Until then, the upgrade can be undone. Afterwards a release that is too old for the level does
+//! not open the data. Only release 0.1.0 does not check that.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_machine::{Body, FEATURE_LEVEL};
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::{Shard, reads};
+use holdfast_storage::schema;
+use holdfast_types::{Feature, NodeId};
+use holdfast_wire::internal::ReportReply;
+use holdfast_wire::status::{Problem, Reason};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::proposal::{ProposalOutcome, proposal_outcome};
+use crate::{Writer, proposal};
+
+/// How long a request waits for reports of members. Each member is asked every two seconds.
+const PATIENCE: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(50);
+/// An upgrade becomes final only if each member has reported within this time. A member that is
+/// down may be about to go back to the earlier release.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+/// How long the leader tries to raise the level by itself, before it tries again.
+const RAISE: Duration = Duration::from_secs(10);
+
+/// What each other member has last reported about its release.
+#[derive(Debug, Default)]
+pub struct Reported(Mutex<BTreeMap<NodeId, Report>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Report {
+    /// The highest feature level that it supports.
+    level: u32,
+    /// The time since its process started, when it reported.
+    uptime: Duration,
+    at: Instant,
+}
+
+impl Reported {
+    /// Keeps what a member has reported.
+    pub fn keep(&self, node: NodeId, report: &ReportReply) {
+        let report = Report {
+            level: report.feature_level_max,
+            uptime: Duration::from_millis(report.uptime_ms),
+            at: Instant::now(),
+        };
+        let mut reports = self.0.lock();
+        reports.insert(node, report);
+    }
+
+    fn of(&self, node: NodeId) -> Option<Report> {
+        let reports = self.0.lock();
+        reports.get(&node).copied()
+    }
+}
+
+/// Makes sure that the cluster has this feature. This node must lead.
+pub async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
+    if writer.shard.has(feature) {
+        return Ok(());
+    }
+    let level = feature.level();
+    if created_with(&writer.shard)? < level {
+        return Err(not_final());
+    }
+    // Boxed. Otherwise every change would reserve memory for these rare steps.
+    Box::pin(supported_by_all(writer, level, Duration::MAX, deadline)).await?;
+    Box::pin(raise(&writer.shard, level, deadline)).await
+}
+
+/// Whether the cluster has this feature, or gets it as soon as something needs it. While an
+/// upgrade can be undone, it does not get a level that the earlier release does not support.
+pub fn is_available(shard: &Shard, feature: Feature) -> bool {
+    shard.has(feature) || created_with(shard).is_ok_and(|created| feature.is_in(created))
+}
+
+/// Like [`is_available`], but says no only after a read barrier, because this node may lag.
+pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
+    if !is_available(shard, feature) {
+        reads::read_barrier(shard, deadline).await?;
+    }
+    is_available(shard, feature).then_some(()).ok_or_else(not_final)
+}
+
+/// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This
+/// node must lead.
+pub async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failure> {
+    let level = writer.shard.group.state().feature_level;
+    if level >= FEATURE_LEVEL {
+        return Ok(level);
+    }
+    supported_by_all(writer, FEATURE_LEVEL, REPORT_AGE_MAX, deadline).await?;
+    raise(&writer.shard, FEATURE_LEVEL, deadline).await?;
+    Ok(FEATURE_LEVEL)
+}
+
+/// Raises the cluster's level to the one of this release if an upgrade has lasted long enough, or
+/// if there was none and a founder was missing until now. A duty of the leader.
+pub async fn finalize_in_time(writer: &Writer) -> Result<(), Failure> {
+    let is_due = match pending(writer) {
+        Some(pending) => pending.left == Some(Duration::ZERO),
+        None => {
+            let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
+            !is_final && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
+        }
+    };
+    if is_due {
+        raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE)).await?;
+    }
+    Ok(())
+}
+
+/// An upgrade that can still be undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pending {
+    /// The feature level that the cluster gets when the upgrade is final.
+    pub level: u32,
+    /// The time until the upgrade becomes final by itself. `None`: some members do not run the new
+    /// release or have not reported lately, or only an operator may finish the upgrade.
+    pub left: Option<Duration>,
+}
+
+/// The upgrade that can still be undone, as far as this node knows as the leader.
+pub fn pending(writer: &Writer) -> Option<Pending> {
+    let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
+    if is_final || created_with(&writer.shard).ok()? >= FEATURE_LEVEL {
+        return None;
+    }
+    let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
+    let is_possible = !wait.is_zero() && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+    Some(Pending {
+        level: FEATURE_LEVEL,
+        left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
+    })
+}
+
+/// How long all members have been running without a restart, as far as they have reported.
+fn shortest_uptime(writer: &Writer) -> Duration {
+    let members = writer.shard.group.members().into_keys();
+    members
+        .filter_map(|node| writer.reported_levels.of(node))
+        .map(|report| report.uptime + report.at.elapsed())
+        .fold(writer.node.started.elapsed(), Duration::min)
+}
+
+/// The feature level that the cluster was created with.
+fn created_with(shard: &Shard) -> Result<u32, Failure> {
+    schema::founding::read(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))
+}
+
+/// Waits until all members have reported that they support this level. Reports that are older than
+/// `age_max` do not count.
+async fn supported_by_all(
+    writer: &Writer,
+    level: u32,
+    age_max: Duration,
+    deadline: Deadline,
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    let give_up = deadline.at_most(PATIENCE);
+    loop {
+        let lacking = lacking(writer, level, age_max);
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        // Earlier reports do not count against members, which may have been upgraded since.
+        let is_certain = lacking.values().flatten().any(|report| report.at > began);
+        if is_certain || give_up.left() < PAUSE {
+            return Err(unfinished(&lacking));
+        }
+        // Asks them sooner than usual.
+        writer.shard.group.doubt();
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The other members that do not support this level, with their last reports. `None`: they have not
+/// reported to this node within `age_max`.
+fn lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
+    let others = writer.shard.group.members().into_keys();
+    others
+        .filter(|node| *node != writer.node.id())
+        .map(|node| {
+            let report = writer.reported_levels.of(node);
+            (node, report.filter(|report| report.at.elapsed() <= age_max))
+        })
+        .filter(|(_, report)| report.is_none_or(|report| report.level < level))
+        .collect()
+}
+
+fn unfinished(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
+    let old = lacking.iter().filter(|(_, report)| report.is_some());
+    let old: Vec<String> = old.map(|(node, _)| node.to_string()).collect();
+    let all: Vec<String> = lacking.keys().map(ToString::to_string).collect();
+    let problem = if old.is_empty() {
+        let message = format!(
+            "members {} have not been reached lately, so it is not known whether their release supports this; start them, \
+             then try again",
+            all.join(", ")
+        );
+        Problem::new(Reason::UpgradeUnfinished, message).retry_after(PATIENCE)
+    } else {
+        let message = format!(
+            "members {} run a release that does not support this; finish the upgrade, then try again",
+            old.join(", ")
+        );
+        Problem::new(Reason::UpgradeUnfinished, message)
+    };
+    problem.fact("node_ids", all.join(",")).into()
+}
+
+/// The failure of a request that would make it impossible to undo an upgrade.
+pub fn not_final() -> Failure {
+    Failure::new(
+        Reason::UpgradeUnfinished,
+        "the upgrade of this cluster can still be undone, and the earlier release could not read this. Run `holdfast cluster \
+         upgrade --finalize` to finish the upgrade, then try again",
+    )
+}
+
+/// Raises the level without asking whether all members support it.
+pub async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
+    let term = proposal::leading(shard)?;
+    let body = Body::RaiseFeatureLevel { level };
+    match proposal_outcome(proposal::propose_entry(shard, body, term, deadline).await)? {
+        ProposalOutcome::Applied { .. } => {
+            tracing::info!(
+                feature_level = level,
+                "the feature level was raised: members cannot go back to releases that do not support it"
+            );
+            Ok(())
+        }
+        ProposalOutcome::LookAgain => Err(Failure::new(
+            Reason::Contention,
+            "the shard changed while its feature level was being raised",
+        )),
+    }
+}

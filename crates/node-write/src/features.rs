@@ -1,0 +1,149 @@
+//! The newest [`Feature`] that an operation or the rules of a realm need.
+
+use holdfast_accounts::{
+    IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition, ItemStep, Lifecycle,
+    NewAccount, NewRestriction, Operation, Transaction, Use,
+};
+use holdfast_types::{AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig};
+
+/// The newest of the features that are used.
+pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
+    let used = features.into_iter().filter(|(is_used, _)| *is_used);
+    used.fold(Feature::Accounts, |newest, (_, feature)| newest.max(feature))
+}
+
+/// What all members must support before this operation is proposed.
+pub fn of_operation(operation: &Operation) -> Feature {
+    match operation {
+        Operation::Mirror(_) => Feature::Moves,
+        _ if operation.moves() => Feature::Moves,
+        Operation::Create(account) => of_account(account),
+        Operation::Import {
+            account, mode, edit, ..
+        } => of_account(account).max(newest([
+            (*mode == ImportMode::Patch, Feature::PatchingImports),
+            (*edit != ImportEdit::default(), Feature::Undo),
+        ])),
+        Operation::Restore { account, past, .. } => {
+            let has_life = !past.legal_holds.is_empty()
+                || !past.restriction_actors.is_empty()
+                || past.merged_into.is_some();
+            of_account(account).max(newest([(has_life, Feature::Lifecycle)]))
+        }
+        Operation::Update(update) => newest([(!update.restriction_terms.is_empty(), Feature::Lifecycle)]),
+        Operation::Delete { .. } | Operation::Undelete { .. } | Operation::Purge { .. } => Feature::Accounts,
+        Operation::ChangeIdentifiers(change) => {
+            // A leader of release 0.1.0 would take a retry of a move for an invalid request.
+            let moves = |change: &IdentifierChange| matches!(change, IdentifierChange::Move { .. });
+            newest([(change.changes.iter().any(moves), Feature::IdentifierLife)])
+        }
+        Operation::AddCredential { etag: Some(_), .. }
+        | Operation::RevokeCredential { etag: Some(_), .. }
+        | Operation::Lifecycle(
+            Lifecycle::AddRestriction(NewRestriction { etag: Some(_), .. })
+            | Lifecycle::RemoveRestriction { etag: Some(_), .. },
+        ) => Feature::Undo,
+        Operation::AddCredential { new, .. } => of_credential(&new.value),
+        Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, of_credential),
+        Operation::RevokeCredential { .. } => Feature::Logins,
+        Operation::RecordLogin(login) if login.password.is_some() || login.session.is_some() => {
+            Feature::WholeLogins
+        }
+        Operation::RecordLogin(login) => login
+            .used
+            .as_ref()
+            .map_or(Feature::Logins, |used| of_use(used.what)),
+        Operation::Identifier(IdentifierOperation::CreateCode(new)) if new.purpose != CodePurpose::Verify => {
+            Feature::CodePurposes
+        }
+        Operation::Identifier(_) => Feature::IdentifierLife,
+        Operation::Lifecycle(_) => Feature::Lifecycle,
+        Operation::Transact(transaction) => of_transaction(transaction),
+        Operation::Tidy(_) => Feature::Items,
+        Operation::Expire(_) => Feature::RealmItems,
+        Operation::Privacy(_) => Feature::Consent,
+    }
+}
+
+fn of_account(account: &NewAccount) -> Feature {
+    let own = newest([(!account.restriction_terms.is_empty(), Feature::Lifecycle)]);
+    let credentials = account
+        .credentials
+        .iter()
+        .map(|one| of_credential(&one.new.value));
+    credentials.fold(own, Feature::max)
+}
+
+fn of_credential(value: &CredentialValue) -> Feature {
+    match value {
+        CredentialValue::Passkey(passkey) if *passkey.details != PasskeyDetails::default() => {
+            Feature::WholePasskeys
+        }
+        _ => Feature::Logins,
+    }
+}
+
+fn of_use(what: Use) -> Feature {
+    match what {
+        Use::Passkey {
+            backup_state,
+            user_verified,
+            ..
+        } if backup_state.is_some() || user_verified => Feature::WholePasskeys,
+        Use::Totp { .. } => Feature::UsedSecrets,
+        Use::Passkey { .. } | Use::Password | Use::RecoveryCode { .. } => Feature::Logins,
+    }
+}
+
+/// Earlier releases could not read the record of some transactions, or recognise their retries. A
+/// step in a collection of the realm needs no more than that collection does.
+fn of_transaction(transaction: &Transaction) -> Feature {
+    let of_step = |step: &ItemStep| {
+        let compares_value = matches!(step.condition, ItemCondition::Value(_));
+        let of_action = step.action.feature(step.path, transaction.by_key);
+        of_action.max(newest([(compares_value, Feature::RealmItems)]))
+    };
+    let parts = || transaction.parts.iter();
+    let own = newest([
+        (true, Feature::Items),
+        (
+            transaction.by_key || !transaction.parts.is_empty(),
+            Feature::Transactions,
+        ),
+        (transaction.needs_active, Feature::RealmItems),
+        (
+            parts().any(|part| part.account.as_ref().is_none_or(AccountId::is_realm)),
+            Feature::RealmItems,
+        ),
+    ]);
+    let parts = parts().map(|part| of_transaction(&part.transaction));
+    transaction
+        .steps
+        .iter()
+        .map(of_step)
+        .chain(parts)
+        .fold(own, Feature::max)
+}
+
+/// What all members must support before these rules are proposed. Earlier releases would drop the
+/// newer ones.
+#[rustfmt::skip]
+pub fn of_rules(config: &RealmConfig) -> Feature {
+    let (unset, collections) = (RealmConfig::default(), || config.collections.values());
+    newest([
+        (config.displace_unverified != unset.displace_unverified, Feature::IdentifierLife),
+        (!config.search.is_unused(), Feature::Search),
+        (config.login_failures_max != unset.login_failures_max, Feature::Logins),
+        (config.login_lockout_ms != unset.login_lockout_ms, Feature::Logins),
+        (config.share != unset.share || !config.caller_shares.is_empty(), Feature::Usage),
+        (!config.collections.is_empty(), Feature::Items),
+        (!config.purposes.is_empty() || config.retention != unset.retention, Feature::Consent),
+        (config.passkey_counter_may_reset, Feature::WholePasskeys),
+        (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms, Feature::QuarantineByKind),
+        (config.retention.attribute_removals_per_day_max > 0, Feature::IdleTime),
+        (config.mirror.is_some() || !config.username_issuer.is_empty(), Feature::Moves),
+        (collections().any(|one| one.secret.is_some()), Feature::SecretCollections),
+        (collections().any(|one| one.unique_keys), Feature::Transactions),
+        (collections().any(|one| one.of_realm.is_some()), Feature::RealmItems),
+    ])
+}

@@ -1,0 +1,196 @@
+//! Requests on their way to an answer, through the sequencer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use holdfast_accounts::{ImportAction, ItemKey, ItemsDone, Request};
+use holdfast_consensus::{Committed, ProposeError};
+use holdfast_machine::Mutation;
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::lifecycle::TaskGuard;
+use holdfast_node_base::stages::Timeline;
+use holdfast_storage::engine::View;
+use holdfast_storage::reading::Reading;
+use holdfast_types::{Account, Item, RealmNumber};
+use holdfast_wire::status::OutcomeView;
+use tokio::sync::oneshot;
+
+use crate::preparation::Early;
+
+/// The result of a request.
+#[derive(Debug, Clone)]
+pub struct Done {
+    /// The account as it is now. If an earlier call carried out the same request, the account may
+    /// have changed since. If only items have changed, it may lack its personal data.
+    pub account: Account,
+    /// The account's revision after the change of this request.
+    pub revision: u64,
+    /// What an import did with its item. `None` for other requests, and for items that an older
+    /// release imported.
+    pub action: Option<ImportAction>,
+    /// How many of that item's credentials were left out. A record of the request does not say.
+    pub credentials_ignored: u32,
+    /// What a transaction did with items.
+    pub items: ItemsDone,
+    pub taken: Vec<(ItemKey, Item)>,
+    /// The realm.
+    pub realm: RealmNumber,
+    /// A log index at or after the entry of this change.
+    pub index: u64,
+}
+
+/// The answer to one request.
+pub type Answer = Result<Done, Failure>;
+
+/// Requests that arrived together and wait for their answers. If the job is dropped, its caller
+/// learns that the node stops.
+pub(crate) struct Job {
+    /// They become a part of the same log entry, in this order.
+    pub(crate) requests: Vec<Request>,
+    pub(crate) early: Early,
+    pub(crate) deadline: Deadline,
+    pub(crate) progress: Arc<Progress>,
+    /// The timeline of the call that they belong to.
+    pub(crate) timeline: Timeline,
+    /// How often they were evaluated in vain.
+    pub(crate) attempts: u32,
+    /// Receives an answer to each request, in their order.
+    pub(crate) answers: oneshot::Sender<Vec<Answer>>,
+    /// Held until the work has ended, even if the caller stops waiting.
+    pub(crate) _permit: Option<Arc<Permit>>,
+    /// Makes a stop of the node wait for this job.
+    pub(crate) _running: TaskGuard,
+}
+
+/// Whether these are the requests of an import, or the cluster's own.
+pub(super) fn is_bulk(requests: &[Request]) -> bool {
+    requests
+        .first()
+        .is_some_and(|first| first.operation.imports() || first.request_id.is_none())
+}
+
+impl Job {
+    /// Whether the requests are items of an import.
+    pub(crate) fn is_import(&self) -> bool {
+        self.requests
+            .first()
+            .is_some_and(|first| first.operation.imports())
+    }
+
+    pub(crate) fn finish(self, answers: Vec<Answer>) {
+        // The caller may have left.
+        drop(self.answers.send(answers));
+    }
+
+    /// Gives answers that rest on the log up to `index`.
+    pub(crate) fn finish_at(self, index: u64, answers: Vec<Answer>) {
+        let at_index = |answer: Answer| answer.map(|done| Done { index, ..done });
+        self.finish(answers.into_iter().map(at_index).collect());
+    }
+
+    /// Answers all requests with this failure.
+    pub(crate) fn fail(self, failure: Failure) {
+        let answers = vec![Err(failure); self.requests.len()];
+        self.finish(answers);
+    }
+}
+
+/// A mutation that belongs to no request and waits for its place in the log.
+pub(crate) struct Rows {
+    pub(crate) mutation: Mutation,
+    /// The check of its guards.
+    pub(crate) guards: Reading<Result<Option<u32>, String>>,
+    /// The only term in which it may be proposed.
+    pub(crate) term: u64,
+    pub(crate) answer: oneshot::Sender<Result<Committed, ProposeError>>,
+}
+
+impl Rows {
+    /// The position of the first guard that does not hold. Fails if a row cannot be read.
+    pub(crate) fn failed_guard(mutation: &Mutation, view: Arc<dyn View>) -> Result<Option<u32>, String> {
+        // All rows are read, so that those which need files are fetched together.
+        let mut failed = None;
+        for (at, guard) in (0..).zip(&mutation.guards) {
+            let value = view.get(guard.family, &guard.key);
+            let value = value.map_err(|error| error.to_string())?;
+            if !guard.holds(value.as_ref()).map_err(|error| error.to_string())? {
+                failed = failed.or(Some(at));
+            }
+        }
+        Ok(failed)
+    }
+
+    pub(crate) fn finish(self, result: Result<Committed, ProposeError>) {
+        drop(self.answer.send(result));
+    }
+}
+
+/// How far a job has come. The task that works on it and the waiting caller share this.
+#[derive(Debug, Default)]
+pub(crate) struct Progress(AtomicU8);
+
+const WAITING: u8 = 0;
+const PROPOSED: u8 = 1;
+const ABANDONED: u8 = 2;
+
+impl Progress {
+    /// Called when the task is about to propose. False: the caller has left and was told that
+    /// nothing happened.
+    pub(crate) fn propose(&self) -> bool {
+        self.0
+            .compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
+    }
+
+    /// Called when there was no proposal, or it certainly had no effect. A job that was abandoned
+    /// before remains so.
+    pub(crate) fn undo(&self) {
+        let _ = self
+            .0
+            .compare_exchange(PROPOSED, WAITING, Ordering::AcqRel, Ordering::Acquire);
+    }
+
+    /// Called when the caller leaves. Returns what the caller may be told about the outcome.
+    pub(crate) fn abandon(&self) -> OutcomeView {
+        match self
+            .0
+            .compare_exchange(WAITING, ABANDONED, Ordering::AcqRel, Ordering::Acquire)
+        {
+            Ok(_) => {
+                reached!("write.caller-left-before-proposal");
+                OutcomeView::NotApplied
+            }
+            Err(_) if planted!("unknown-said-to-be-definite") => OutcomeView::NotApplied,
+            Err(_) => {
+                reached!("write.caller-left-after-proposal");
+                OutcomeView::Unknown
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_effect_is_reported_only_if_none_can_follow() {
+        let progress = Progress::default();
+        assert_eq!(progress.abandon(), OutcomeView::NotApplied);
+        assert!(!progress.propose(), "the task must not propose after that");
+
+        let progress = Progress::default();
+        assert!(progress.propose());
+        assert_eq!(progress.abandon(), OutcomeView::Unknown);
+
+        let progress = Progress::default();
+        assert!(progress.propose());
+        progress.undo();
+        assert_eq!(progress.abandon(), OutcomeView::NotApplied);
+        progress.undo();
+        assert!(!progress.propose(), "the caller was told that nothing happened");
+    }
+}

@@ -1,0 +1,141 @@
+//! The order in which the items of an import stream take effect until an upgrade from release 0.1.0
+//! is final. After that, items are sent together and keep their order.
+//!
+//! Many items are in progress at once, and the leader may finish them in any order. That order must
+//! not decide which of two items for the same account wins. So an item waits until all earlier
+//! items of its account are finished. It also waits for earlier items with one of its identifiers,
+//! so that the first of them gets it.
+//!
+//! Ids and identifiers are compared without case and punctuation, because the realm's rules may
+//! treat such spellings as the same. An item that waits without need is only a little slower.
+
+use std::collections::HashMap;
+
+use holdfast_wire::v1;
+use tokio::sync::watch;
+
+use crate::level1::latches::hashed;
+
+/// The newest items of a stream, by the keys that they may change.
+#[derive(Default)]
+pub struct Order {
+    /// For each key, whether the newest item with this key is finished.
+    newest: HashMap<u64, watch::Receiver<bool>>,
+    /// Finished items are forgotten when there are this many keys.
+    crowded: usize,
+}
+
+/// The place of one item in the order.
+pub struct Turn {
+    earlier: Vec<watch::Receiver<bool>>,
+    finished: watch::Sender<bool>,
+}
+
+impl Order {
+    /// Adds the next item of the stream.
+    pub fn add(&mut self, item: &v1::ImportItem) -> Turn {
+        if self.newest.len() >= self.crowded {
+            self.newest.retain(|_, finished| !*finished.borrow());
+            self.crowded = self.newest.len() * 2 + 64;
+        }
+        let keys = keys(item);
+        let earlier = keys.iter().filter_map(|key| self.newest.get(key).cloned());
+        let earlier = earlier.collect();
+        let (finished, watched) = watch::channel(false);
+        for key in keys {
+            self.newest.insert(key, watched.clone());
+        }
+        Turn { earlier, finished }
+    }
+}
+
+impl Turn {
+    /// Waits until the earlier items with the same keys are finished. If one of them fails without
+    /// a final result, this never returns. The failure ends the stream, and both items are sent
+    /// again, so the later one must not have taken effect by then.
+    pub async fn comes(&mut self) {
+        for earlier in &mut self.earlier {
+            let failed = earlier.wait_for(|finished| *finished).await.is_err();
+            if failed {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Lets later items with the same keys begin, because this one has its final result.
+    pub fn finish(&self) {
+        self.finished.send_replace(true);
+    }
+}
+
+/// The hashes of the account's id and identifiers. Two keys with the same hash are harmless.
+fn keys(item: &v1::ImportItem) -> Vec<u64> {
+    let account = (!item.account_id.is_empty()).then(|| hashed(plain(&item.account_id)));
+    let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
+    let identifiers = identifiers.map(|one| hashed((one.kind, plain(&one.issuer), plain(&one.value))));
+    account.into_iter().chain(identifiers).collect()
+}
+
+fn plain(text: &str) -> String {
+    let letters = text.chars().filter(|c| c.is_alphanumeric());
+    letters.flat_map(char::to_lowercase).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn item(account_id: &str, email: &str) -> v1::ImportItem {
+        let identifier = v1::Identifier {
+            kind: v1::IdentifierKind::Email.into(),
+            value: email.into(),
+            ..v1::Identifier::default()
+        };
+        let account = v1::Account {
+            // The same identifier twice must not make an item wait for itself.
+            identifiers: vec![identifier.clone(), identifier],
+            ..v1::Account::default()
+        };
+        v1::ImportItem {
+            index: 1,
+            account_id: account_id.into(),
+            account: Some(account),
+            ..v1::ImportItem::default()
+        }
+    }
+
+    #[test]
+    fn an_item_waits_for_earlier_ones_with_its_account_or_identifier() {
+        let mut order = Order::default();
+        let mut first = order.add(&item("ann", "ann@example.com"));
+        let mut same_account = order.add(&item("ann", "new@example.com"));
+        let mut same_email = order.add(&item("", "Ann@example.com"));
+        let mut other = order.add(&item("ben", "ben@example.com"));
+        assert!(first.comes().now_or_never().is_some());
+        assert!(other.comes().now_or_never().is_some());
+        assert!(same_account.comes().now_or_never().is_none());
+        assert!(same_email.comes().now_or_never().is_none());
+        first.finish();
+        assert!(same_account.comes().now_or_never().is_some());
+        assert!(same_email.comes().now_or_never().is_some());
+    }
+
+    #[test]
+    fn an_item_never_overtakes_one_that_failed() {
+        let mut order = Order::default();
+        drop(order.add(&item("ann", "ann@example.com")));
+        let mut second = order.add(&item("ann", "ann@example.com"));
+        assert!(second.comes().now_or_never().is_none());
+    }
+
+    #[test]
+    fn finished_items_are_forgotten() {
+        let mut order = Order::default();
+        for number in 0..10_000 {
+            order.add(&item(&number.to_string(), "")).finish();
+        }
+        assert!(order.newest.len() < 100, "{}", order.newest.len());
+    }
+}

@@ -1,0 +1,202 @@
+//! The write path: how the leader carries out a request and acknowledges it.
+//!
+//! After their `preparation`, which reads their rows and evaluates them, requests wait in the
+//! `queue` for the `sequencer`. It turns many of them into one log entry.
+//! Until an upgrade from 0.1.0 is final, they take the path in `level1`. On both paths:
+//!
+//! - Evaluation begins only while this node leads and has passed a read barrier of its own term
+//!   ([`Leadership::ready`](holdfast_consensus::Leadership)). The proposal is pinned to that term.
+//! - Each attempt first reads the request's record (in `accounts::evaluate`). So if an earlier
+//!   attempt took effect and its outcome was lost, the request is not carried out again.
+//! - An answer that changes nothing (a recorded outcome or a rejection) is a read: a quorum has to
+//!   confirm that this node still leads.
+//! - A caller that stops waiting is told whether a proposal had been made by then. The work
+//!   continues.
+//!
+//! Rows that belong to no account, such as a realm's rules, are changed with [`Writer::change`].
+//! `feature_level` makes sure that all members can read what is written. `features` says what that
+//! needs.
+#![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
+
+pub mod change;
+pub mod declarations;
+mod evaluation;
+mod evaluator;
+pub mod feature_level;
+pub mod features;
+mod jobs;
+pub mod level1;
+mod preparation;
+pub mod proposal;
+mod queue;
+pub mod sequencer;
+mod usage;
+
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::future::try_join_all;
+use holdfast_accounts::{Request, Transaction};
+use holdfast_markers::planted;
+use holdfast_node_base::admission::Permit;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::stages::{self, Stage, Timeline};
+use holdfast_node_shard::Shard;
+use holdfast_node_shard::node::Node;
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use self::feature_level::Reported;
+
+pub use self::jobs::{Answer, Done};
+use self::jobs::{Job, Progress};
+use self::level1::latches::Latches;
+use self::preparation::RowMemory;
+use self::queue::{Queue, Waiting};
+
+/// What changes the shard while this node leads it.
+pub struct Writer {
+    pub node: Arc<Node>,
+    pub shard: Arc<Shard>,
+    /// The feature levels that the other members support.
+    pub reported_levels: Reported,
+    queue: Queue,
+    row_memory: RowMemory,
+    latches: Latches,
+    scans: declarations::Scans,
+    items_written: AtomicU64,
+}
+
+impl Writer {
+    pub fn new(shard: &Arc<Shard>) -> Self {
+        Writer {
+            node: shard.node.clone(),
+            shard: shard.clone(),
+            reported_levels: Reported::default(),
+            queue: Queue::new(),
+            row_memory: RowMemory::new(),
+            latches: Latches::new(),
+            scans: declarations::Scans::default(),
+            items_written: AtomicU64::new(0),
+        }
+    }
+
+    /// How many items requests have asked to write since this node started.
+    pub fn items_written(&self) -> u64 {
+        self.items_written.load(Ordering::Relaxed)
+    }
+
+    /// Number of changes that wait for their turn.
+    pub fn waiting(&self) -> usize {
+        self.latches.waiting() + self.queue.waiting()
+    }
+}
+
+/// Carries out one request, as [`run_all`] does.
+pub async fn run(
+    writer: &Arc<Writer>,
+    request: Request,
+    deadline: Deadline,
+    permit: Option<Arc<Permit>>,
+) -> Answer {
+    let mut answers = run_all(writer, vec![request], deadline, permit, ready(())).await?;
+    answers.pop().expect("each request has an answer")
+}
+
+/// Carries out requests on this node, which must lead. Returns an answer to each. `permit` is held
+/// until the work has ended, even if the caller stops waiting. The requests are evaluated at once,
+/// but have no effect before their `turn` has come. Calls overtake each other while they wait for
+/// the disk, so a turn that is to keep an order must wait for the answers of the call before.
+///
+/// Above feature level 1, they take effect in their order and in one log entry. If the records are
+/// so large that the entry has no room for all of them, the last requests have no effect and fail
+/// with [`Reason::OutcomeUnknown`].
+pub async fn run_all(
+    writer: &Arc<Writer>,
+    requests: Vec<Request>,
+    deadline: Deadline,
+    permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
+) -> Result<Vec<Answer>, Failure> {
+    if !writer.shard.uses_sequencer() {
+        turn.await;
+        return Ok(Box::pin(level1::run_all(writer, requests, deadline, permit)).await);
+    }
+    if planted!("requests-of-one-account-out-of-order") {
+        turn.await;
+        let alone = |request| sequence(writer, vec![request], deadline, permit.clone(), ready(()));
+        let answers = try_join_all(requests.into_iter().map(alone)).await?;
+        return Ok(answers.concat());
+    }
+    sequence(writer, requests, deadline, permit, turn).await
+}
+
+/// Has the sequencer carry out requests, as one job.
+async fn sequence(
+    writer: &Arc<Writer>,
+    requests: Vec<Request>,
+    deadline: Deadline,
+    permit: Option<Arc<Permit>>,
+    turn: impl Future<Output = ()>,
+) -> Result<Vec<Answer>, Failure> {
+    let transactions = requests
+        .iter()
+        .filter_map(|request| request.operation.transaction());
+    let items = transactions
+        .flat_map(Transaction::all_steps)
+        .filter(|step| step.writes());
+    writer
+        .items_written
+        .fetch_add(items.count() as u64, Ordering::Relaxed);
+    let began = (!jobs::is_bulk(&requests)).then(Instant::now);
+    let count = || {
+        if let Some(began) = began {
+            writer.node.budget.write_took(began.elapsed());
+        }
+    };
+    let early = tokio::time::timeout(deadline.left(), preparation::evaluate(writer, requests)).await;
+    let (requests, early) = early
+        .inspect_err(|_| count())
+        .map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;
+    let progress = Arc::new(Progress::default());
+    let (sender, answers) = oneshot::channel();
+    stages::enter(Stage::Latch);
+    turn.await;
+    writer.queue.push(Waiting::Job(Box::new(Job {
+        requests,
+        early,
+        deadline,
+        progress: progress.clone(),
+        timeline: Timeline::current(),
+        attempts: 0,
+        answers: sender,
+        _permit: permit,
+        _running: writer.node.tasks.enter(),
+    })));
+    let answers = answered(answers, &progress, deadline).await;
+    count();
+    answers
+}
+
+/// Waits until the work is done, but not beyond the deadline. In that case, the failure says
+/// whether a proposal had been made by then.
+async fn answered<T>(
+    answer: oneshot::Receiver<T>,
+    progress: &Progress,
+    deadline: Deadline,
+) -> Result<T, Failure> {
+    let without_effect = match tokio::time::timeout(deadline.left(), answer).await {
+        Ok(Ok(answer)) => return Ok(answer),
+        Ok(Err(_)) => Failure::new(Reason::NodeNotServing, "this node is stopping; use another node"),
+        Err(_) => Problem::deadline(OutcomeView::NotApplied).into(),
+    };
+    Err(match progress.abandon() {
+        OutcomeView::NotApplied => without_effect,
+        // Most likely the proposal is waiting for a quorum.
+        OutcomeView::Unknown => Problem::outcome_unknown().into(),
+    })
+}

@@ -1,0 +1,142 @@
+//! Proposals: how the leader gets something into the log, and learns what became of it.
+
+use std::time::Duration;
+
+use holdfast_consensus::{Committed, EncodedCommand, ProposeError};
+use holdfast_machine::{Body, Command, Mutation, Reply};
+use holdfast_markers::reached;
+use holdfast_node_base::deadline::Deadline;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::stages::{self, Stage};
+use holdfast_node_shard::Shard;
+use holdfast_storage::command;
+use holdfast_storage::reading::{Likely, Reading};
+use holdfast_types::{Rejection, Stamp};
+use holdfast_wire::status::{Problem, Reason};
+use tokio::sync::oneshot;
+
+use crate::jobs::Rows;
+use crate::{Writer, preparation};
+
+/// How long to wait for a proposal. Only a leader that is cut off without noticing takes this long.
+pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The term in which this node may evaluate and propose.
+pub fn leading(shard: &Shard) -> Result<u64, Failure> {
+    let term = leading_at_any_time(shard)?;
+    if shard.time().is_after_outage() {
+        let why = "the leader is about to move the cluster's time past an outage";
+        return Err(Failure::new(Reason::ClockSkew, why));
+    }
+    Ok(term)
+}
+
+/// Like [`leading`], for the entries that put the log clock right.
+pub fn leading_at_any_time(shard: &Shard) -> Result<u64, Failure> {
+    let leadership = shard.leadership();
+    if !leadership.is_me || !leadership.ready {
+        return Err(shard.not_leader());
+    }
+    if let Some(fault) = shard.clock_fault() {
+        reached!("clock.refused-to-stamp");
+        return Err(Failure::new(
+            Reason::ClockSkew,
+            format!("the leader takes no writes, because {fault}"),
+        ));
+    }
+    Ok(leadership.term)
+}
+
+/// Proposes a mutation in this term, and waits for its outcome.
+pub(super) async fn propose(
+    writer: &Writer,
+    mutation: Mutation,
+    term: u64,
+) -> Result<Committed, ProposeError> {
+    stages::enter(Stage::Commit);
+    if writer.shard.uses_sequencer() {
+        let (answer, outcome) = oneshot::channel();
+        let rows = Rows {
+            mutation,
+            guards: Reading::new(Likely::Absent),
+            term,
+            answer,
+        };
+        preparation::enqueue(writer, Box::new(rows)).await;
+        let why = "this node is stopping".into();
+        return outcome.await.unwrap_or(Err(ProposeError::Unknown { why }));
+    }
+    let deadline = Deadline::after(PROPOSAL_TIMEOUT);
+    propose_entry(&writer.shard, Body::Mutate(mutation), term, deadline).await
+}
+
+/// Proposes a log entry of its own in this term, and waits for its outcome.
+pub async fn propose_entry(
+    shard: &Shard,
+    body: Body,
+    term: u64,
+    deadline: Deadline,
+) -> Result<Committed, ProposeError> {
+    let log = shard.group.state().stamp;
+    let time = Stamp::in_era(log.era(), shard.time_after(log).time);
+    propose_at(shard, body, time, term, deadline).await
+}
+
+/// Like [`propose_entry`], with the time and the era of this stamp.
+pub async fn propose_at(
+    shard: &Shard,
+    body: Body,
+    time: Stamp,
+    term: u64,
+    deadline: Deadline,
+) -> Result<Committed, ProposeError> {
+    let command = Command {
+        epoch: shard.group.state().epoch,
+        wall: time.millis(),
+        era: time.era(),
+        body,
+    };
+    let encoded = EncodedCommand(command::encode(&command));
+    shard.group.propose(encoded, term, deadline.at()).await
+}
+
+/// The definite outcome of a proposal.
+pub enum ProposalOutcome {
+    /// The proposal took effect at this index.
+    Applied {
+        /// The log index.
+        index: u64,
+    },
+    /// The proposal had no effect, because another change came first. The request must be evaluated
+    /// again.
+    LookAgain,
+}
+
+/// The definite outcome of a proposal, or the failure for the caller.
+pub fn proposal_outcome(result: Result<Committed, ProposeError>) -> Result<ProposalOutcome, Failure> {
+    match result {
+        Ok(Committed {
+            index,
+            reply: Reply::Applied { .. },
+        }) => Ok(ProposalOutcome::Applied { index }),
+        Ok(Committed {
+            reply: Reply::GuardFailed { .. } | Reply::WrongEpoch { .. },
+            ..
+        }) => Ok(ProposalOutcome::LookAgain),
+        Ok(Committed {
+            reply: Reply::RequestExpired { floor },
+            ..
+        }) => {
+            reached!("write.request-expired-at-apply");
+            Err(Rejection::RequestIdExpired { oldest: floor }.into())
+        }
+        Err(ProposeError::NotAppended { .. }) => Err(Failure::new(
+            Reason::NotLeader,
+            "this node lost leadership before it could propose",
+        )),
+        Err(ProposeError::Unknown { why }) => {
+            tracing::debug!(why, "the outcome of a proposal is unknown");
+            Err(Problem::outcome_unknown().into())
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! The construction of an entry: each request is evaluated on the rows of the ones before.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use holdfast_accounts::{Request, Versioned};
+use holdfast_consensus::ProposeError;
+use holdfast_machine::{Body, Command, Evaluated, Mutation, Reply, Sequenced, State, add_row, envelope};
+use holdfast_markers::sizes::ROUND_REQUESTS;
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::stages::Stage;
+use holdfast_node_shard::fence;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::proposed::{Replaced, Written};
+use holdfast_storage::schema::{access, keys, ledger};
+use holdfast_types::{AccessRules, Family, Rejection, Stamp};
+use holdfast_wire::status::Reason;
+
+use super::tally::Tally;
+use super::{Chain, Prepared};
+use crate::evaluator::{Change, Evaluator, IS_CHECKED, Verdict};
+use crate::jobs::{Answer, Job, Rows};
+use crate::queue::Waiting;
+use crate::{Writer, evaluation, preparation, usage};
+
+/// An entry takes no more jobs once it has this many requests, or rows with this many bytes.
+const ENTRY_REQUESTS: usize = 256;
+const ENTRY_BYTES: usize = 512 * 1024;
+/// Once an entry has rows with this many bytes, the remaining requests of its last job must be sent
+/// again. A small request may rewrite a record of a MiB, so a job's rows may be far larger than
+/// its message. If members could not receive an entry, nothing after it would be committed either.
+const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Number of requests that are taken before other tasks may use the thread. Each takes some 30 µs
+/// if it must be evaluated again.
+const TURN: usize = 32;
+
+/// An entry under construction.
+pub(super) struct Entry<'c> {
+    writer: &'c Arc<Writer>,
+    /// The applied rows, those of the chain and those of this entry. Its state is the one on which
+    /// the entry is evaluated, with the stamp of the last change so far.
+    on: Evaluator,
+    /// The data key that seals the secrets of this entry.
+    key_id: Option<u8>,
+    /// The rules with those of the chain, so that no later entry has a write of a stopped caller.
+    rules: Option<Arc<Versioned<AccessRules>>>,
+    /// The cluster that has replaced this one.
+    successor: Option<String>,
+    /// Change events, in order.
+    events: Vec<Bytes>,
+    /// The changes, if they are to be checked.
+    evaluated: Vec<Evaluated>,
+    prepared: Vec<Prepared>,
+    tally: Tally,
+    evaluations: usize,
+    bytes: usize,
+}
+
+/// What it takes to remove a job from the entry again.
+struct Undo {
+    stamp: Stamp,
+    events: usize,
+    evaluated: usize,
+    bytes: usize,
+    rows: Vec<Replaced>,
+}
+
+/// An entry to propose.
+pub(super) struct Ready {
+    /// The only term in which it may be proposed.
+    pub(super) term: u64,
+    /// The digest of the state that it was evaluated on.
+    pub(super) base: [u8; 16],
+    /// Whether its answers rest on a time that the log has not reached.
+    pub(super) has_moved_clock: bool,
+    pub(super) command: Command,
+    /// The state once it is applied.
+    pub(super) tip: State,
+    pub(super) written: Written,
+    pub(super) prepared: Vec<Prepared>,
+    pub(super) tally: Tally,
+}
+
+impl<'c> Entry<'c> {
+    /// Begins an entry on top of those in progress.
+    pub(super) fn begin(writer: &'c Arc<Writer>, chain: &Chain, term: u64) -> Result<Self, Failure> {
+        let in_progress = chain.written.iter().cloned().collect();
+        let on = Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?;
+        let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
+        let keys = keys::read(&*on.view).map_err(unreadable)?;
+        let applied = writer
+            .shard
+            .access
+            .read(&writer.shard.group.view())
+            .map_err(unreadable)?;
+        let rules = access::read_again(&*on.view, applied.as_ref()).map_err(unreadable)?;
+        Ok(Entry {
+            successor: writer.shard.successor_in(&*on.view)?,
+            writer,
+            on,
+            key_id: keys.value.current(),
+            rules,
+            events: Vec::new(),
+            evaluated: Vec::new(),
+            prepared: Vec::new(),
+            tally: Tally::default(),
+            evaluations: 0,
+            bytes: 0,
+        })
+    }
+
+    /// Number of requests and other mutations that have been evaluated.
+    pub(super) fn evaluations(&self) -> usize {
+        self.evaluations
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.evaluations >= ENTRY_REQUESTS || self.bytes >= ENTRY_BYTES
+    }
+
+    /// Whether the entry is large enough to be proposed while others are in progress.
+    pub(super) fn is_worth_a_round(&self) -> bool {
+        self.evaluations >= ROUND_REQUESTS || self.bytes >= ENTRY_BYTES
+    }
+
+    pub(super) async fn take(&mut self, waiting: Waiting) {
+        // The entry may have waited for those in progress since it began.
+        self.on.read_clock();
+        match waiting {
+            Waiting::Job(job) => self.take_job(job).await,
+            Waiting::Rows(rows) => {
+                self.take_rows(rows);
+                self.end_evaluation().await;
+            }
+        }
+    }
+
+    async fn take_job(&mut self, mut job: Box<Job>) {
+        // If the caller has left, it was told that nothing happened.
+        if !job.progress.propose() {
+            return;
+        }
+        job.timeline.enter(Stage::Evaluate);
+        let mut undo = self.undo();
+        let Some(answers) = self.add_requests(&mut job, &mut undo.rows).await else {
+            self.take_back(undo);
+            job.progress.undo();
+            return preparation::set_aside(self.writer, Waiting::Job(job));
+        };
+        // Each change takes a stamp.
+        let changes = self.on.state.stamp != undo.stamp;
+        if !changes && planted!("answer-before-its-predecessor") {
+            return job.finish(answers);
+        }
+        // Until the entry is proposed.
+        job.timeline.enter(Stage::Latch);
+        self.prepared.push(Prepared::Job {
+            job,
+            changes,
+            answers,
+        });
+    }
+
+    /// Lets other tasks use the thread now and then.
+    async fn end_evaluation(&mut self) {
+        self.evaluations += 1;
+        if self.evaluations.is_multiple_of(TURN) {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Adds the rows of a job's requests. Returns the answers for when the entry is applied, or
+    /// `None` if a request needs a file.
+    async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<Replaced>) -> Option<Vec<Answer>> {
+        let (length, is_import) = (job.requests.len(), job.is_import());
+        let mut answers = Vec::with_capacity(length);
+        let mut outcomes = Vec::with_capacity(length);
+        let mut requests = job.requests.iter().zip(&mut job.early.readings);
+        while let Some((request, reading)) = requests.next() {
+            if self.bytes >= ENTRY_BYTES_MAX {
+                answers.resize(length, Err(left_out()));
+                break;
+            }
+            let verdict = self.on.renew(request, reading).map(|()| reading.take());
+            self.end_evaluation().await;
+            let Some(verdict) = verdict.transpose() else {
+                // The rows that the other requests lack are fetched at the same time.
+                for (request, reading) in requests {
+                    drop(self.on.renew(request, reading));
+                    self.end_evaluation().await;
+                }
+                return None;
+            };
+            match verdict.and_then(|verdict| self.add_request(request, verdict, replaced)) {
+                Ok((outcome, answer)) => {
+                    outcomes.push(outcome);
+                    answers.push(answer);
+                }
+                // This item will be sent again. So the ones after it must not take effect before.
+                Err(failure) if is_import => {
+                    answers.resize(length, Err(failure));
+                    break;
+                }
+                Err(failure) => answers.push(Err(failure)),
+            }
+        }
+        outcomes.into_iter().for_each(|outcome| self.tally.add(outcome));
+        Some(answers)
+    }
+
+    /// Adds the rows of a request, if it has any. Returns the outcome for the metrics, and the
+    /// answer. Fails if the request could not be evaluated, or may not take effect.
+    fn add_request(
+        &mut self,
+        request: &Request,
+        verdict: Verdict,
+        replaced: &mut Vec<Replaced>,
+    ) -> Result<(&'static str, Answer), Failure> {
+        let writer = self.writer;
+        let Change {
+            mut mutation,
+            rights,
+            answer,
+            realm,
+            growth,
+            protective_bytes,
+            erasures,
+            ..
+        } = match verdict.decided? {
+            Ok(change) => change,
+            Err(no_plan) => return no_plan.answer(&writer.shard, request),
+        };
+        // Passes and seals go on. They have no request id, and erase no one.
+        if request.request_id.is_some() || !erasures.is_empty() {
+            fence::refuse(self.successor.as_deref())?;
+        }
+        if let Some(rules) = &self.rules {
+            evaluation::refuse_stopped(&rules.value, request)?;
+        }
+        evaluation::allow(&writer.shard, request, &realm.value, &rights)?;
+        let floor = self.on.state.request_floor;
+        if mutation.request_birth.is_some_and(|birth| birth < floor) {
+            let rejection = Rejection::RequestIdExpired { oldest: floor };
+            return Ok((
+                "rejected",
+                Err(evaluation::rejected(&writer.shard, request, &rejection)),
+            ));
+        }
+        evaluation::room_for(&writer.node, request)?;
+        usage::count(
+            &writer.shard,
+            &*self.on.view,
+            (request, &realm.value),
+            (&growth, protective_bytes),
+            &mut mutation.writes,
+        )?;
+        let unreadable = |error: EngineError| writer.shard.stop_on_unreadable_row(&error);
+        let entries = ledger::append(
+            &*self.on.view,
+            erasures.iter().map(|one| (Some(&realm.value), one)),
+        );
+        mutation.extend(entries.map_err(unreadable)?);
+        self.add(mutation, replaced).map_err(unreadable)?;
+        Ok((evaluation::outcome(&answer), answer))
+    }
+
+    fn undo(&self) -> Undo {
+        Undo {
+            stamp: self.on.state.stamp,
+            events: self.events.len(),
+            evaluated: self.evaluated.len(),
+            bytes: self.bytes,
+            rows: Vec::new(),
+        }
+    }
+
+    fn take_back(&mut self, undo: Undo) {
+        if !undo.rows.is_empty() {
+            reached!("sequencer.job-taken-back");
+        }
+        self.on.view.take_back(undo.rows);
+        self.on.state.stamp = undo.stamp;
+        self.events.truncate(undo.events);
+        self.evaluated.truncate(undo.evaluated);
+        self.bytes = undo.bytes;
+    }
+
+    /// Adds the rows of a mutation if its guards hold on the rows as they will be.
+    fn take_rows(&mut self, mut rows: Box<Rows>) {
+        if rows.term != self.on.term {
+            return rows.finish(Err(ProposeError::NotAppended { leader: None }));
+        }
+        let view: Arc<dyn View> = self.on.view.clone();
+        let Rows { mutation, guards, .. } = &mut *rows;
+        let checked = guards.move_to(&*view).map_err(|error| error.to_string());
+        let checked = checked.and_then(|()| {
+            guards.compute(&view, |view| Rows::failed_guard(mutation, view));
+            guards.take().transpose()
+        });
+        let floor = self.on.state.request_floor;
+        let reply = match checked {
+            Err(error) => {
+                self.writer.shard.stop_on_unreadable_row(&error);
+                return rows.finish(Err(preparation::unreadable()));
+            }
+            Ok(None) => return preparation::set_aside(self.writer, Waiting::Rows(rows)),
+            _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
+            Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
+            Ok(Some(None)) => {
+                if self.add(mutation.clone(), &mut Vec::new()).is_err() {
+                    return rows.finish(Err(ProposeError::NotAppended { leader: None }));
+                }
+                let stamp = self.on.state.stamp;
+                Reply::Applied { stamp }
+            }
+        };
+        self.prepared.push(Prepared::Rows { rows, reply });
+    }
+
+    /// Adds the rows of one change, with the next stamp. Fails if its secrets cannot be sealed.
+    fn add(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
+        keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
+        let stamp = self.on.state.stamp.next(self.on.wall);
+        self.on.state.stamp = stamp;
+        if IS_CHECKED {
+            self.evaluated.push(Evaluated {
+                stamp,
+                mutation: mutation.clone(),
+            });
+        }
+        for write in mutation.writes {
+            let ((family, key), value) = (write.row(), write.value(stamp));
+            self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            replaced.push(self.on.view.write(family, key.clone(), value));
+        }
+        for event in mutation.events {
+            self.bytes += event.len();
+            self.events.push(envelope::encode(0, stamp, &event));
+        }
+        Ok(())
+    }
+
+    /// Gives the entry up, and returns what was evaluated for it.
+    pub(super) fn into_prepared(self) -> Vec<Prepared> {
+        self.tally.count_as_failed();
+        self.prepared
+    }
+
+    /// Ends the construction.
+    pub(super) fn close(self) -> Ready {
+        let written = self.on.view.take();
+        let mut rows = BytesMut::with_capacity(self.bytes * 5 / 4);
+        written.for_each(|family, key, value| add_row(&mut rows, family, key, value));
+        for event in &self.events {
+            add_row(&mut rows, Family::Change, &[], Some(event));
+        }
+        let sequenced = Sequenced {
+            base: self.on.state.digest,
+            seed: rand::random(),
+            // Later than before, even if there are no rows.
+            stamp: self.on.state.stamp.next(self.on.wall),
+            rows: rows.freeze(),
+            evaluated: self.evaluated,
+        };
+        let tip = State {
+            stamp: sequenced.stamp,
+            digest: sequenced.digest(),
+            ..self.on.state
+        };
+        Ready {
+            term: self.on.term,
+            base: self.on.state.digest,
+            has_moved_clock: self.on.has_moved_clock,
+            command: Command {
+                epoch: tip.epoch,
+                wall: self.on.wall,
+                era: tip.stamp.era(),
+                body: Body::Sequenced(sequenced),
+            },
+            tip,
+            written,
+            prepared: self.prepared,
+            tally: self.tally,
+        }
+    }
+}
+
+/// The failure of a request for which the entry has no room. It makes the sender repeat the whole
+/// job. The requests that were carried out then get their recorded outcome, which takes no room.
+fn left_out() -> Failure {
+    let why = "the changes before this one fill a log entry; send it again with the same request id";
+    Failure::new(Reason::OutcomeUnknown, why)
+}

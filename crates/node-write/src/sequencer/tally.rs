@@ -1,0 +1,57 @@
+//! Counts the evaluations of an entry's requests, for the metrics.
+//!
+//! The outcome of an evaluation counts only when it is certain. If the entry has no effect, its
+//! requests are evaluated again, and each of them must not count as applied twice.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_base::metric_definitions::EVALUATIONS_TOTAL;
+
+/// Number of requests, by the outcome of their evaluation.
+#[derive(Default)]
+pub(super) struct Tally(BTreeMap<&'static str, u64>);
+
+impl Tally {
+    pub(super) fn add(&mut self, outcome: &'static str) {
+        *self.0.entry(outcome).or_default() += 1;
+    }
+
+    /// Called when the requests get their answers.
+    pub(super) fn count(self) {
+        for (outcome, requests) in self.0 {
+            metrics::counter!(EVALUATIONS_TOTAL, "outcome" => outcome).increment(requests);
+        }
+    }
+
+    /// Called when the requests must be evaluated again.
+    pub(super) fn count_as_failed(self) {
+        let requests = self.0.into_values().sum();
+        metrics::counter!(EVALUATIONS_TOTAL, "outcome" => "guard_failed").increment(requests);
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_counts_as_applied_only_once() {
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        let evaluated = || {
+            let mut tally = Tally::default();
+            for outcome in ["applied", "refused", "applied"] {
+                tally.add(outcome);
+            }
+            tally
+        };
+        metrics::with_local_recorder(&recorder, || {
+            evaluated().count_as_failed();
+            evaluated().count();
+        });
+        let metrics = recorder.handle().render();
+        for (outcome, requests) in [("guard_failed", 3), ("applied", 2), ("refused", 1)] {
+            let line = format!("\nholdfast_evaluations_total{{outcome=\"{outcome}\"}} {requests}\n");
+            assert!(metrics.contains(&line), "{metrics}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Keeps the counts of what realms and callers store, and holds them to their shares.
+//!
+//! Nearly every change adds to the same row. If its plan did that, no evaluation would outlast the
+//! one before it. So a plan only says how much it adds, and the sequencer does the sum. A log entry
+//! then has each of these rows once.
+
+use std::collections::BTreeMap;
+
+use holdfast_accounts::Request;
+use holdfast_machine::Write;
+use holdfast_markers::reached;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_base::metric_definitions::SHARE_REFUSED_TOTAL;
+use holdfast_node_shard::Shard;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::usage;
+use holdfast_types::{Payer, Realm, Usage};
+use holdfast_wire::status::{Problem, Reason};
+
+/// Adds the writes that count a request's growth, or refuses the request.
+pub(super) fn count(
+    shard: &Shard,
+    view: &dyn View,
+    (request, realm): (&Request, &Realm),
+    (growth, protective_bytes): (&BTreeMap<Payer, Usage>, i64),
+    writes: &mut Vec<Write>,
+) -> Result<(), Failure> {
+    let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
+    for (payer, by) in growth {
+        let sum = usage::grown(view, realm.number, payer).map_err(unreadable)? + *by;
+        let (share, limit, exempt) = match payer {
+            Payer::Realm => (
+                "realm",
+                realm.config.share.stored_bytes_max,
+                protective_bytes.max(0),
+            ),
+            Payer::Caller(name) => ("caller", realm.config.share_of(name).stored_bytes_max, 0),
+        };
+        if by.bytes() > exempt && request.operation.adds_data() {
+            if by.items > 0 {
+                shard.node.room_to_grow()?;
+            }
+            if limit > 0 {
+                let base = match payer {
+                    Payer::Realm => usage::base(view, realm.number).map_err(unreadable)?,
+                    Payer::Caller(_) => None,
+                };
+                require_room(share, limit, base.unwrap_or_default() + sum)?;
+            }
+        }
+        writes.push(usage::write(realm.number, payer, sum));
+    }
+    Ok(())
+}
+
+fn require_room(share: &str, limit: u64, total: Usage) -> Result<(), Problem> {
+    let bytes = u64::try_from(total.bytes()).unwrap_or_default();
+    if bytes <= limit {
+        return Ok(());
+    }
+    reached!("shares.storage-used");
+    metrics::counter!(SHARE_REFUSED_TOTAL, "limit" => "storage").increment(1);
+    let why = format!(
+        "this {share} may store {limit} bytes, and would have {bytes}; delete something, or have an operator raise its share"
+    );
+    Err(Problem::new(Reason::StorageShareUsed, why)
+        .fact("share", share)
+        .fact("limit", limit))
+}
