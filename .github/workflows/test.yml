@@ -1,4 +1,5 @@
-# The steps of `cargo xtask test`, in parallel jobs. `pods` is left out, because it needs cgroup v1.
+# The steps of `cargo xtask test all`, `image` and `advisories`, in parallel jobs.
+# `pods` is left out, because it needs cgroup v1.
 name: Test
 
 on:
@@ -26,10 +27,16 @@ jobs:
           - fmt scripts deny
           - advisories
           - pages clippy docs
-          - unit doc-tests
+          - unit
           - sim-build sim seeds
           - clients
-          - e2e
+          - e2e-accounts
+          - e2e-failures
+          - e2e-operations
+          - e2e-backups
+          - e2e-files
+          - e2e-moves
+          - e2e-libraries
           - porcupine image tour
           - upgrade
     runs-on: ubuntu-24.04

@@ -1,6 +1,6 @@
 //! Creates an account from Rust, and retries while the cluster is unavailable.
 //!
-//! Usage: `cargo run --package holdfast-client --example sign_up -- HOST:PORT,HOST:PORT,... EMAIL`
+//! Usage: `sign_up HOST:PORT,HOST:PORT,... EMAIL`. `examples/README.md` says how to build it.
 //!
 //! Set `HOLDFAST_TLS_CA` to use TLS, and `HOLDFAST_TLS_CERT` and `HOLDFAST_TLS_KEY` if the nodes
 //! require a client certificate.

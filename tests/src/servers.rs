@@ -4,6 +4,7 @@ mod cloud;
 mod pgbouncer;
 mod standby;
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use holdfast_local::postgres;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
 pub use self::cloud::{AZURE_ACCOUNT, AZURE_KEY};
@@ -56,7 +57,7 @@ impl Server {
         let directory = directory();
         give_to_postgres(directory.path())?;
         let data = directory.path().join("data");
-        finish(postgres::create(&programs, &data).arg("--no-sync"))?;
+        copy_empty_database(&programs, &data)?;
         Ok(Self::postgres_in(programs, directory))
     }
 
@@ -301,6 +302,36 @@ fn find(program: &str) -> Option<PathBuf> {
         .chain(postgres::newest_of_debian())
         .map(|directory| directory.join(program))
         .find(|path| path.is_file())
+}
+
+/// Makes `data` a new data directory of PostgreSQL. `initdb` takes several times as long as a copy,
+/// so its result is kept beside the test program, for each installation and user.
+fn copy_empty_database(programs: &Path, data: &Path) -> Result<(), String> {
+    let failed = |why| format!("cannot keep an empty database: {why}");
+    let mut hasher = DefaultHasher::new();
+    let installed = fs::metadata(programs.join("postgres")).and_then(|program| program.modified());
+    let initdb = format!("{:?}", postgres::create(programs, Path::new("")));
+    (initdb, installed.map_err(failed)?, geteuid()).hash(&mut hasher);
+    let kept = env::current_exe()
+        .map_err(failed)?
+        .with_file_name(format!("initdb-{:x}", hasher.finish()));
+    let copy = |from: &Path, to: &Path| {
+        finish(
+            Command::new("cp")
+                .args(["--archive", "--no-target-directory"])
+                .args([from, to]),
+        )
+    };
+    let lock = fs::File::create(kept.with_extension("lock")).map_err(failed)?;
+    lock.lock().map_err(failed)?;
+    if kept.exists() {
+        return copy(&kept, data).map(drop);
+    }
+    // The server's user may be unable to reach `kept`.
+    finish(postgres::create(programs, data).arg("--no-sync"))?;
+    let unfinished = kept.with_extension("part");
+    copy(data, &unfinished)?;
+    fs::rename(unfinished, kept).map_err(failed)
 }
 
 fn give_to_postgres(path: &Path) -> Result<(), String> {

@@ -14,11 +14,31 @@ pub(crate) struct Language {
     /// What must be installed, and a script that succeeds if it is.
     toolchain: (&'static str, &'static str),
     /// Runs the linter, the type checker and the tests. It leaves the tests' JUnit reports in
-    /// `$OUT`, and may keep tools in `$CACHE`.
+    /// `$OUT`, and may keep tools in `$CACHE`. With arguments, it runs only those tests, and fails
+    /// if one of them does not exist.
     pub(crate) check: &'static str,
+    /// The arguments of `check` in the short run: a real story of each library and integration.
+    pub(crate) short: &'static [&'static str],
     /// Leaves the packages of `$VERSION` in `$OUT`.
     pub(crate) package: Option<&'static str>,
 }
+
+/// What all scripts can call. An environment is kept while its tools and its lock file stay the
+/// same. Its stamp is inside it, and is written last.
+const FUNCTIONS: &str = r#"
+    keep() {
+        local directory=$1 stamp=$2
+        shift 2
+        [ "$(cat "$directory/.stamp" 2>/dev/null)" != "$stamp" ] || return 0
+        rm -rf "$directory"
+        "$@"
+        echo "$stamp" >"$directory/.stamp"
+    }
+    node_modules() (
+        cd ../typescript
+        keep node_modules "$(node --version) $(cat package.json package-lock.json | sha256sum)" npm ci --silent
+    )
+"#;
 
 pub(crate) const LANGUAGES: [Language; 4] = [
     Language {
@@ -28,14 +48,17 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             "python3 -c 'import ensurepip, pip, sys; assert sys.version_info >= (3, 11)'",
         ),
         check: r#"
-            python3 -m venv --clear "$CACHE"
+            stamp="$(python3 -c 'import sys; print(sys.executable, sys.version)') $(cat pyproject.toml constraints.txt | sha256sum)"
+            keep "$CACHE" "$stamp" python3 -m venv "$CACHE"
             PATH="$CACHE/bin:$PATH"
-            pip install --quiet --no-compile --disable-pip-version-check '.[dev]'
+            # The tests import the installed package. pip builds and installs a directory each time.
+            pip install --quiet --disable-pip-version-check --constraint constraints.txt '.[dev]'
             ruff check --no-cache
             ruff format --check --no-cache
             mypy --cache-dir "$CACHE/mypy"
-            pytest --quiet -p no:cacheprovider --junit-xml "$OUT/pytest.xml"
+            pytest --quiet -p no:cacheprovider --junit-xml "$OUT/pytest.xml" "$@"
         "#,
+        short: &["tests/test_client.py", "tests/test_logins.py"],
         package: Some(
             r#"python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$OUT" ."#,
         ),
@@ -47,7 +70,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             "npm --version && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)'",
         ),
         check: r#"
-            npm ci --silent
+            node_modules
             npm run --silent lint
             npm run --silent build
             npx tsc --project test
@@ -56,10 +79,13 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             npx biome lint --error-on-warnings "${console[@]}"
             npx tsc --ignoreConfig --noEmit --allowJs --checkJs --strict --target es2022 --types '' \
                 $(find "${console[@]}" -name '*.js')
+            [ $# != 0 ] || set -- test/*.test.js
+            ls "$@" >/dev/null
             node --test --test-reporter spec --test-reporter-destination stdout \
-                --test-reporter junit --test-reporter-destination "$OUT/node.xml" test/*.test.js
+                --test-reporter junit --test-reporter-destination "$OUT/node.xml" "$@"
         "#,
-        package: Some(r#"npm ci --silent && npm pack --silent --pack-destination "$OUT" >/dev/null"#),
+        short: &["test/client.test.js", "test/logins.test.js"],
+        package: Some(r#"node_modules; npm pack --silent --pack-destination "$OUT" >/dev/null"#),
     },
     Language {
         name: "go",
@@ -69,13 +95,15 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             go vet ./...
             # The generated code is checked in, so it must be what the protocol gives today.
             buf=../typescript/node_modules/.bin/buf
-            [ -x $buf ] || npm ci --silent --prefix ../typescript
+            node_modules
             rm -rf "$CACHE"
             $buf generate --output "$CACHE"
             diff --recursive --brief "$CACHE/holdfastv1" holdfastv1 &&
                 diff --brief ../../proto/holdfast/v1/service_config.json . ||
                 { echo 'clients/go is out of date; run `go generate` there'; exit 1; }
         "#,
+        // Its story is among those of `tests/stories`.
+        short: &[],
         package: None,
     },
     // Its build includes `benches/ycsb` and the modules in `integrations/`. The profile `servers`
@@ -89,15 +117,40 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         check: r#"
             shopt -s nullglob
             rm -rf {.,../../integrations,../../benches}/*/target/*-reports
+            # Surefire runs the classes `…Test`, and Failsafe the classes `…IT`, which need a server.
+            chosen=()
+            [ $# = 0 ] || chosen=(
+                -Dtest="$(printf '%s\n' "$@" | grep -vE 'IT(#|$)' | paste -sd,)" -Dsurefire.failIfNoSpecifiedTests=false
+                -Dit.test="$(printf '%s\n' "$@" | grep -E 'IT(#|$)' | paste -sd,)" -Dfailsafe.failIfNoSpecifiedTests=false
+            )
             status=0
-            mvn --batch-mode --quiet --activate-profiles servers verify || status=$?
+            mvn --batch-mode --quiet --activate-profiles servers "${chosen[@]}" verify || status=$?
             for report in {.,../../integrations,../../benches}/*/target/*-reports/TEST-*.xml; do cp "$report" "$OUT"; done
-            for module in ../../integrations/{kafka,keycloak,spring}/; do
-                compgen -G "${module}target/failsafe-reports/TEST-*.xml" >/dev/null ||
-                    { echo "no test of $module has run with its server"; status=1; }
+            [ $status = 0 ] || exit $status
+            for test in "$@"; do
+                method=${test#"${test%#*}"}
+                cat /dev/null "$OUT"/TEST-*."${test%#*}".xml | grep "<testcase name=\"${method#\#}" >/dev/null ||
+                    { echo "there is no test $test; choose another one in xtask/src/clients.rs"; exit 1; }
             done
-            exit $status
+            [ $# != 0 ] || for module in ../../integrations/{kafka,keycloak,spring}/; do
+                compgen -G "${module}target/failsafe-reports/TEST-*.xml" >/dev/null ||
+                    { echo "no test of $module has run with its server"; exit 1; }
+            done
         "#,
+        short: &[
+            "OneNodeTest",
+            "RecordsTest",
+            "TaskTest",
+            "KafkaIT#aDeletedRealmLeavesTombstonesAndEndsTheTask",
+            "PasswordsTest",
+            "RowsTest",
+            "TimeCodesTest",
+            "KeycloakIT#aPersonRegistersAndChangesThePassword",
+            "LoginsTest",
+            "ReleasedSessionsTest",
+            "StarterTest",
+            "BindingsTest",
+        ],
         package: Some(
             r#"
             mvn --batch-mode --quiet --projects '!:ycsb' -DskipTests package
@@ -130,7 +183,13 @@ impl Language {
     fn shell(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
         command
-            .args(["-euo", "pipefail", "-c", script])
+            .args([
+                "-euo",
+                "pipefail",
+                "-c",
+                &format!("{FUNCTIONS}{script}"),
+                self.name,
+            ])
             .current_dir(workspace::root().join("clients").join(self.name));
         command
     }

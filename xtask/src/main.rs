@@ -1,7 +1,8 @@
 //! `cargo xtask`: commands for developers and CI.
 //!
 //! * `up` and `down` start and stop a cluster of three nodes on this machine;
-//! * `test` runs all checks of CI, `sim` the simulation, and `bench` the benchmarks;
+//! * `test` runs the checks of CI or all tests, `sim` the simulation, and `bench` the benchmarks;
+//! * `lines` counts the lines of code;
 //! * `month` does what operators do in a month;
 //! * `generate` generates accounts for imports;
 //! * `pages` updates the pages and the OpenAPI document that are generated from the code;
@@ -17,6 +18,7 @@ mod clients;
 mod commands;
 mod down;
 mod generate;
+mod lines;
 mod local;
 mod metrics;
 mod month;
@@ -47,13 +49,12 @@ cargo xtask COMMAND
 
   up                 build Holdfast and start three nodes on this machine, except those already running
   down [--wipe]      stop the nodes; --wipe also deletes their data
-  test [STEP ...]    run all checks of CI in order, or only these steps:
-                     fmt, pages, scripts, clippy, deny, unit, doc-tests, sim-build, sim, seeds, clients, e2e,
-                     porcupine, tour, docs
-  test upgrade       build each release, and test an upgrade from it and the way back
-  test advisories    look the dependencies up in the RustSec database, which needs the internet
-  test image         as root: build the container image with Debian's tools, and run it
-  test pods          as root: install, upgrade and resize the Helm chart on real kubelets
+  test               the short run, which CI runs: lints, unit tests, the simulation, and a story of each area
+  test all           every test, and an upgrade from each release
+  test STEP ...      only these steps, which are listed below
+  test STEP -- FILTER ...
+                     some tests of unit, e2e or sim; nextest gets the arguments after --
+  lines              count the lines of code in each crate
   sim [--minutes M] [--ledger FILE]
                      run simulated clusters with different seeds on all cores, by default for a minute
   sim --seed N | --scenario NAME
@@ -99,11 +100,12 @@ fn main() -> ExitCode {
         "bench" => bench::run(&args),
         "month" => month::run(&args),
         "generate" => generate::run(&args),
+        "lines" => lines::run(&args),
         "pages" => pages::write(),
         "package" => package::run(&args),
         "release" => release::run(&args),
         "help" | "-h" | "--help" => {
-            print!("{USAGE}");
+            print!("{USAGE}{}", test::steps::help());
             return ExitCode::SUCCESS;
         }
         other => Err(format!("unknown command `{other}`\n\n{USAGE}")),

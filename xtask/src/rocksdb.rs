@@ -2,7 +2,7 @@
 //!
 //! The `librocksdb-sys` crate compiles each of RocksDB's 340 source files separately, and spends
 //! most of the time reading the same headers again. It repeats that for every profile and target
-//! directory. This module compiles about sixteen files as one. The library is stored in the user's
+//! directory. This module compiles sixty files as one. The library is stored in the user's
 //! cache directory and shared by all clones and target directories. `.cargo/rocksdb.toml` tells
 //! cargo where it is. git ignores that file, and `.cargo/config.toml` includes it. Without the
 //! file, the crate compiles RocksDB itself.
@@ -21,9 +21,12 @@ use std::time::{Duration, Instant};
 use crate::arch::{AMD64, Arch};
 use crate::{Failure, workspace};
 
-/// Number of source files that are compiled as one. This needs 0.5 GB of memory. More files would
-/// need more memory and save little time.
-const FILES_AT_ONCE: usize = 16;
+/// Number of source files that are compiled as one. More files would need more memory, and leave
+/// cores without work.
+const FILES_AT_ONCE: usize = 60;
+
+/// The memory that a compiler needs for so many files.
+const MEMORY_KIB: usize = 1_600_000;
 
 /// The flags that the crate's build script uses on Linux.
 const FLAGS: &[&str] = &[
@@ -203,9 +206,8 @@ impl Sources {
         let next = AtomicUsize::new(0);
         let objects = Mutex::new(Vec::new());
         let failure = Mutex::new(None);
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
         std::thread::scope(|scope| {
-            for _ in 0..threads {
+            for _ in 0..compilers() {
                 scope.spawn(|| {
                     while let Some(set) = sets.get(next.fetch_add(1, Ordering::Relaxed)) {
                         let compiled = self.compile_set(set, &work, &progress);
@@ -279,6 +281,18 @@ impl Sources {
             }
         }
     }
+}
+
+/// How many compilers run at once: one for each core, as far as the free memory allows.
+fn compilers() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let free_kib = memory
+        .split_whitespace()
+        .skip_while(|word| *word != "MemAvailable:")
+        .nth(1);
+    let free_kib = free_kib.and_then(|number| number.parse::<usize>().ok());
+    free_kib.map_or(1, |free_kib| (free_kib / MEMORY_KIB).clamp(1, cores))
 }
 
 /// Runs a command of the compiler. The error includes its output.

@@ -10,24 +10,38 @@ use std::process::Command;
 
 use crate::{Failure, workspace};
 
-/// Number of new seeds that CI runs.
-const FRESH_SEEDS: u64 = 60;
-/// Number of seeds that CI runs twice, to check that both runs are identical.
-const PAIRS: u64 = 4;
+/// What a check runs besides the stored runs.
+pub(crate) struct Size {
+    /// Number of new seeds.
+    seeds: u64,
+    /// Number of seeds that run twice, to check that both runs are identical.
+    pairs: u64,
+    /// Whether the judges must find some planted bugs.
+    plants_bugs: bool,
+}
+
+pub(crate) const SHORT: Size = Size {
+    seeds: 10,
+    pairs: 1,
+    plants_bugs: false,
+};
+pub(crate) const LONG: Size = Size {
+    seeds: 60,
+    pairs: 4,
+    plants_bugs: true,
+};
 
 /// The features of all simulated builds. A bug is planted only in runs that select it. A second
 /// build without bugs would compile nearly all crates of the workspace again.
 pub(crate) const FEATURES: [&str; 2] = ["--features", "holdfast-sim/planted"];
 
 /// Cargo with the settings for simulated builds. They have their own target directory, because a
-/// change of `RUSTFLAGS` rebuilds everything. They are optimized more than other development
-/// builds (`lto` in the workspace's `Cargo.toml`), because they run for longer than they compile.
+/// change of `RUSTFLAGS` rebuilds everything.
 pub(crate) fn cargo() -> Result<Command, Failure> {
     let mut command = workspace::cargo();
     let flags = std::env::var("RUSTFLAGS").unwrap_or_default();
     command
         .env("CARGO_TARGET_DIR", workspace::target_dir()?.join("sim"))
-        .env("CARGO_PROFILE_DEV_LTO", "false")
         .env("RUSTFLAGS", format!("{flags} --cfg madsim").trim_start());
     Ok(command)
 }
@@ -66,9 +80,9 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     program()?.call(command, &passed_on)
 }
 
-/// Runs the simulations for CI: stored runs that once failed, pairs of identical runs, new seeds,
-/// and some planted bugs. Returns how many of these four passed.
-pub(crate) fn continuous_integration() -> Result<u64, Failure> {
+/// Runs stored runs that once failed, pairs of identical runs, new seeds, and perhaps some planted
+/// bugs. Returns how many of these four parts have passed.
+pub(crate) fn check(size: &Size) -> Result<u64, Failure> {
     let first = first_fresh_seed()?;
     let program = program()?;
     let reports = ["--reports".to_owned(), reports()?.display().to_string()];
@@ -78,10 +92,12 @@ pub(crate) fn continuous_integration() -> Result<u64, Failure> {
             .map(str::to_owned)
             .into()
     };
-    program.call("pairs", &seeds(PAIRS))?;
-    program.call("swarm", &[seeds(FRESH_SEEDS), reports.into()].concat())?;
-    program.call("planted", &["--pick".to_owned(), first.to_string()])?;
-    Ok(4)
+    program.call("pairs", &seeds(size.pairs))?;
+    program.call("swarm", &[seeds(size.seeds), reports.into()].concat())?;
+    if size.plants_bugs {
+        program.call("planted", &["--pick".to_owned(), first.to_string()])?;
+    }
+    Ok(3 + u64::from(size.plants_bugs))
 }
 
 /// The first of the new seeds that CI runs. It is the first 12 hexadecimal digits of the commit, so

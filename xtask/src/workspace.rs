@@ -131,6 +131,11 @@ pub(crate) fn build_holdfast() -> Result<PathBuf, Failure> {
     build("holdfast-cli", "holdfast", false)
 }
 
+/// The program that `HOLDFAST_BIN` names, or else the one that [`build_holdfast`] makes.
+pub(crate) fn given_or_built_holdfast() -> Result<PathBuf, Failure> {
+    std::env::var_os("HOLDFAST_BIN").map_or_else(build_holdfast, |given| Ok(given.into()))
+}
+
 /// Builds a binary of a package, and returns its path.
 ///
 /// A release has only the features that it needs. A build for development has those of the whole

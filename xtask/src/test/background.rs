@@ -8,6 +8,8 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use super::costs::Cost;
+use super::results::{FAILED, Results, SET_UP};
 use super::tally::Tally;
 use crate::{Failure, workspace};
 
@@ -19,6 +21,8 @@ const SCRIPT: &str = r#"exec 3<&0; { read -r line <&3; kill 0; } & exec nice "$@
 pub(super) struct Background {
     child: Child,
     log: PathBuf,
+    /// Their names on the command line.
+    steps: String,
 }
 
 impl Background {
@@ -43,28 +47,43 @@ impl Background {
             steps.join(", "),
             log.display()
         );
-        Ok(Background { child, log })
+        Ok(Background {
+            child,
+            log,
+            steps: steps.join(" "),
+        })
     }
 
-    /// Waits for the steps, prints their output, and adds their results to `tally`. Returns whether
-    /// all have passed.
-    pub(super) fn finish(mut self, tally: &mut Tally) -> Result<bool, Failure> {
+    /// Waits for the steps, prints their output, and adds their results and costs.
+    pub(super) fn finish(mut self, results: &mut Results) -> Result<(), Failure> {
         // `wait` would close the input first.
         let _input = self.child.stdin.take();
         let status = self.child.wait();
         let status = status.map_err(|why| format!("cannot wait for the steps: {why}"))?;
         let output = fs::read(&self.log);
         let output = output.map_err(|why| format!("cannot read {}: {why}", self.log.display()))?;
-        let mut is_counted = false;
-        for line in String::from_utf8_lossy(&output).lines() {
-            match Tally::of_last_line(line) {
-                Some(theirs) => {
-                    tally.add(&theirs);
-                    is_counted = true;
-                }
-                None => println!("{line}"),
-            }
+        let output = String::from_utf8_lossy(&output);
+        let (work, summary) = output.rsplit_once("\n==> summary\n").unwrap_or((&output, ""));
+        println!("{work}");
+        work.lines().for_each(|line| results.slowest.read(line));
+        let costs = summary.lines().filter_map(Cost::of_line);
+        let costs: Vec<Cost> = costs.filter(|cost| cost.step != SET_UP).collect();
+        let tally = summary.lines().find_map(Tally::of_last_line);
+        if !status.success() || tally.is_none() {
+            println!("{summary}");
+            let failed = costs.iter().find(|cost| cost.word == FAILED);
+            let step = failed.map_or(&self.steps, |cost| &cost.step);
+            results.fail(
+                step,
+                &[],
+                &format!("it failed in the background; see {}", self.log.display()),
+            );
         }
-        Ok(status.success() && is_counted)
+        results.costs.extend(costs);
+        results.tally.add(tally.unwrap_or(Tally {
+            failed: 1,
+            ..Tally::default()
+        }));
+        Ok(())
     }
 }

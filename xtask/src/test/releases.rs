@@ -1,4 +1,4 @@
-//! Builds the programs of earlier releases from the history, for the tests of upgrades.
+//! Builds the programs of earlier releases from the history, and tests an upgrade from each.
 //!
 //! Each build takes some minutes, so the programs are kept in the target directory, as
 //! `releases/holdfast-VERSION`.
@@ -7,18 +7,25 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::runner::{Runner, Stop};
+use super::stories::STORIES;
 use crate::{Failure, workspace};
 
 /// A release that clusters can be upgraded from.
-pub(super) struct Release {
-    pub(super) version: &'static str,
+struct Release {
+    version: &'static str,
     commit: &'static str,
     /// The modules of `tests/stories` whose ignored tests run with this release's program.
-    pub(super) stories: &'static [&'static str],
+    stories: &'static [&'static str],
 }
 
 /// All releases, the newest first.
-pub(super) const RELEASES: [Release; 4] = [
+const RELEASES: [Release; 5] = [
+    Release {
+        version: "0.5.0",
+        commit: "8240201d96699474ebbcfb999bacbd7555d9ae93",
+        stories: &["upgrade::", "disputes::"],
+    },
     Release {
         version: "0.4.0",
         commit: "0988efc8fb2602aaab8b4f1bf256e54446bf88ba",
@@ -49,16 +56,49 @@ const UNOPTIMIZED: [&str; 3] = [
     "profile.dev.package.\"*\".opt-level=0",
 ];
 
+/// Runs the stories that need the program of an earlier release, once for each release.
+pub(super) fn upgrades(runner: &mut Runner) -> Result<(), Stop> {
+    let holdfast = workspace::build_holdfast()?;
+    for release in RELEASES {
+        let (version, program) = (release.version, release.program()?);
+        println!("Upgrading from release {version}.");
+        let mut command = workspace::cargo();
+        command
+            .arg("test")
+            .args(STORIES)
+            .args(["--", "--ignored"])
+            .args(release.stories)
+            .env("HOLDFAST_BIN", &holdfast)
+            .env("HOLDFAST_PREVIOUS_RELEASE", program);
+        runner
+            .run(&mut command)
+            .map_err(|why| format!("from release {version}: {why}"))?;
+    }
+    Ok(())
+}
+
+/// The program of the release with this version.
+pub(super) fn program_of(version: &str) -> Result<PathBuf, Stop> {
+    let release = RELEASES.iter().find(|release| release.version == version);
+    release
+        .ok_or_else(|| format!("release {version} is unknown"))?
+        .program()
+}
+
 impl Release {
-    /// The program, or `None` if the history of this clone lacks the release.
-    pub(super) fn program(&self) -> Result<Option<PathBuf>, Failure> {
+    /// The program. The step is skipped if the history of this clone lacks the release.
+    fn program(&self) -> Result<PathBuf, Stop> {
         let releases = workspace::target_dir()?.join("releases");
         let program = releases.join(format!("holdfast-{}", self.version));
         if program.exists() {
-            return Ok(Some(program));
+            return Ok(program);
         }
         if workspace::git(&["cat-file", "-e", self.commit]).is_err() {
-            return Ok(None);
+            let why = format!(
+                "the history of this clone lacks release {} (git fetch --unshallow)",
+                self.version
+            );
+            return Err(Stop::Skipped(why));
         }
         println!("Building release {} once. This takes some minutes.", self.version);
         let source = releases.join(self.version);
@@ -66,7 +106,7 @@ impl Release {
         fs::rename(build(&source, &releases.join("target"))?, &program)
             .map_err(|why| format!("cannot create {}: {why}", program.display()))?;
         let _ = fs::remove_dir_all(&source);
-        Ok(Some(program))
+        Ok(program)
     }
 
     /// Writes the files of the release to `source`.

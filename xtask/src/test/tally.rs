@@ -37,10 +37,11 @@ impl Tally {
         })
     }
 
-    pub(crate) fn add(&mut self, other: &Tally) {
+    pub(crate) fn add(&mut self, other: Tally) {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped += other.skipped;
+        self.not_run.extend(other.not_run);
     }
 
     /// Adds a test or a step that could not run.
@@ -99,7 +100,7 @@ impl Tally {
 }
 
 /// `line` without terminal escape sequences.
-fn without_colours(line: &str) -> String {
+pub(super) fn without_colours(line: &str) -> String {
     let mut plain = String::with_capacity(line.len());
     let mut chars = line.chars();
     while let Some(c) = chars.next() {

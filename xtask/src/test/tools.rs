@@ -1,7 +1,7 @@
 //! Installs the programs that `cargo xtask test` and `release` need besides the compiler.
 //!
-//! Most come from Debian. Those that Debian 12 lacks come from conda-forge if micromamba is there,
-//! and are kept in the user's cache. A test whose program is still missing reports a skip.
+//! Most come from Debian. Those that Debian 12 lacks come from conda-forge, and are kept in the
+//! user's cache. A tool that cannot be installed stops the command before its first step.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -21,25 +21,26 @@ enum Source {
     Script(&'static str),
 }
 
-/// The steps that need a tool, its source, and a script that succeeds if it is installed. The
-/// parts of a release count as steps, and begin with `release:`.
+/// The steps that need a tool, its source, and a script that succeeds if it is installed. Steps are
+/// named as in their field `tools`. The parts of a release count as steps, and begin with
+/// `release:`.
 type Tool = (&'static str, Source, &'static str);
 
 #[rustfmt::skip]
 static TOOLS: &[Tool] = &[
     ("unit", Debian("fiu-utils"), "type fiu-run"),
-    ("unit e2e pods", Debian("iproute2"), "type ip"),
-    ("clients e2e tour pods", Debian("curl jq"), "type curl jq"),
-    ("e2e image pods release:program", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
-    ("clients e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
+    ("e2e-short unit e2e pods", Debian("iproute2"), "type ip"),
+    ("clients-short e2e-short clients e2e tour pods", Debian("curl jq"), "type curl jq"),
+    ("e2e-short e2e image pods release:program", Debian("dpkg-dev"), "type dpkg-shlibdeps"),
+    ("clients-short e2e-short clients e2e", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
     ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
     ("e2e", Debian("pgbouncer"), "type pgbouncer || ls /usr/sbin/pgbouncer"),
-    ("e2e pods", Debian("openssl"), "type openssl"),
+    ("e2e-short e2e pods", Debian("openssl"), "type openssl"),
     ("e2e", Debian("prometheus"), "type promtool"),
-    ("clients e2e", Debian("chromium chromium-driver"), "type chromium chromedriver"),
-    ("clients e2e release:libraries", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),
-    ("clients e2e release:libraries", Debian("default-jdk-headless"), "type javac"),
-    ("clients e2e release:libraries", Debian("maven"), "type mvn"),
+    ("clients-short e2e-short clients e2e", Debian("chromium chromium-driver"), "type chromium chromedriver"),
+    ("clients-short e2e-short clients e2e release:libraries", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),
+    ("clients-short clients e2e release:libraries", Debian("default-jdk-headless"), "type javac"),
+    ("clients-short clients e2e release:libraries", Debian("maven"), "type mvn"),
     ("image pods release:image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
     ("pods", Debian("catatonit nftables"), "type catatonit nft"),
     ("scripts", Debian("shellcheck"), "type shellcheck"),
@@ -47,21 +48,24 @@ static TOOLS: &[Tool] = &[
     ("release:cross", Script("rustup target add aarch64-unknown-linux-gnu"), r#"ls "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)""#),
     ("release:program", CondaForge("syft", "syft"), "type syft"),
     ("scripts", CondaForge("actionlint", "actionlint"), "type actionlint"),
-    ("unit sim e2e", CondaForge("cargo-nextest", "cargo-nextest"), "type cargo-nextest"),
-    ("deny advisories", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
-    ("clients e2e release:libraries", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
+    ("e2e-short unit sim e2e", CondaForge("cargo-nextest", "cargo-nextest"), "type cargo-nextest"),
+    ("deny", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
+    ("clients-short clients e2e release:libraries", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
     // From 1.21 on, Go fetches the toolchain that a module asks for.
-    ("clients e2e porcupine", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
+    ("clients-short e2e-short clients e2e porcupine", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
     ("e2e", CondaForge("seaweedfs", "weed"), "type weed"),
-    ("e2e release:chart", CondaForge("kubernetes-helm", "helm"), "type helm"),
-    ("e2e", CondaForge("kubernetes-client", "kubectl"), "type kubectl"),
+    ("e2e-short e2e release:chart", CondaForge("kubernetes-helm", "helm"), "type helm"),
+    ("e2e-short e2e", CondaForge("kubernetes-client", "kubectl"), "type kubectl"),
     ("e2e", CondaForge("kubernetes-server", "kube-apiserver kube-controller-manager"), "type kube-apiserver"),
     ("e2e", CondaForge("etcd", "etcd"), "type etcd"),
-    ("unit e2e", CondaForge("vault", "vault"), "type vault"),
+    ("e2e", CondaForge("vault", "vault"), "type vault"),
     // Emulators of Azure's and Google's storage. Go compiles much faster without optimization.
     ("e2e", Script(r#"npm install --silent --global --prefix "$TOOLS" --ignore-scripts azurite@3.37.0"#), "type azurite-blob"),
     ("e2e", Script(r#"GOBIN="$TOOLS/bin" CGO_ENABLED=0 go install -gcflags='all=-N -l' github.com/fsouza/fake-gcs-server@v1.56.1"#), "type fake-gcs-server"),
 ];
+
+/// The installer of micromamba's makers.
+const INSTALL_MICROMAMBA: &str = "bash <(curl -L https://micro.mamba.pm/install.sh)";
 
 fn home() -> Result<PathBuf, Failure> {
     Ok(workspace::cache()?.join("tools"))
@@ -96,8 +100,27 @@ pub(crate) fn missing(steps: &[&str]) -> Vec<String> {
         .collect()
 }
 
+/// Fails if these steps lack a tool from conda-forge, and micromamba is missing, too.
+pub(crate) fn check_installers(steps: &[&str]) -> Result<(), Failure> {
+    if workspace::installed("micromamba") {
+        return Ok(());
+    }
+    let packages = lacking(TOOLS, steps).filter_map(|source| match source {
+        CondaForge(package, _) => Some(*package),
+        _ => None,
+    });
+    match packages.collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => Ok(()),
+        some => Err(format!(
+            "micromamba is not in the PATH. It is needed to install {some} from conda-forge.\n\
+             Install it with this command, open a new shell, and try again:\n  {INSTALL_MICROMAMBA}"
+        )),
+    }
+}
+
 /// Installs as much as possible of what these steps lack. An error names the rest.
 pub(crate) fn install(steps: &[&str]) -> Result<(), Failure> {
+    check_installers(steps)?;
     let (mut debian, mut failures) = (Vec::new(), Vec::new());
     for source in lacking(TOOLS, steps) {
         match source {
@@ -114,7 +137,10 @@ pub(crate) fn install(steps: &[&str]) -> Result<(), Failure> {
         }
     }
     if !debian.is_empty() {
-        let by_hand = format!("install what Debian calls {}", debian.join(", "));
+        let by_hand = format!(
+            "install these as root, or what your system calls them:\n  apt-get install {}",
+            debian.join(" ")
+        );
         failures.extend(prerequisites::install(&debian, &by_hand).err());
     }
     match failures.is_empty() {
@@ -130,9 +156,6 @@ fn succeeds(script: &str) -> bool {
 
 /// Only `programs` are linked, so that the package's dependencies hide no program of the system.
 fn from_conda_forge(home: &Path, package: &str, programs: &str) -> Result<(), Failure> {
-    if !workspace::installed("micromamba") {
-        return Err("it comes from conda-forge, and micromamba is not in the PATH".to_owned());
-    }
     let (prefix, links) = (home.join(package), home.join("bin"));
     println!("Installing {package} from conda-forge in {}.", prefix.display());
     let failed = |why| format!("cannot write to {}: {why}", home.display());
@@ -173,7 +196,7 @@ mod tests {
     #[test]
     fn each_tool_is_for_steps_that_exist() {
         for step in TOOLS.iter().flat_map(|(users, ..)| users.split(' ')) {
-            let is_step = crate::test::STEPS.iter().any(|(name, _)| *name == step);
+            let is_step = crate::test::steps::STEPS.iter().any(|one| one.tools == step);
             assert!(is_step || step.starts_with("release:"), "{step}");
         }
     }

@@ -8,6 +8,7 @@ use std::fs;
 use std::process::Command;
 
 use self::Special::{Endless, Eventually, Fails, NotRun};
+use super::runner::{Runner, Stop};
 use crate::workspace::read;
 use crate::{Failure, local, workspace};
 
@@ -36,6 +37,7 @@ enum Special {
 static SPECIAL: &[(&str, Special)] = &[
     ("cargo xtask test", NotRun("the tour is a part of it")),
     ("cargo xtask sim", NotRun("the steps sim and seeds do this")),
+    ("cargo xtask lines", NotRun("works only in the checkout")),
     ("cargo xtask month", NotRun("takes long")),
     ("cargo xtask package", NotRun("takes long; see tests/stories/package.rs")),
     ("cargo xtask release", NotRun("takes long, or changes the version")),
@@ -103,7 +105,7 @@ holdfast realm update --default-phone-region CH
 "#;
 
 /// The script with the commands of all pages.
-pub(crate) fn script() -> Result<String, Failure> {
+fn script() -> Result<String, Failure> {
     let mut script = FUNCTIONS.to_owned();
     for page in FIRST {
         script.push_str(&commands(&read(page)?));
@@ -117,28 +119,22 @@ pub(crate) fn script() -> Result<String, Failure> {
     Ok(script)
 }
 
-/// Why the commands cannot run now, or `None` if they can. They need curl and jq. There must be no
-/// local cluster yet, because the commands would change its data.
-pub(crate) fn reason_to_skip() -> Option<String> {
-    if let Some(missing) = ["curl", "jq"].iter().find(|tool| !workspace::installed(tool)) {
-        return Some(format!("{missing} is not installed"));
+/// Runs the commands. The shell prints each, and stops at the first that fails.
+pub(super) fn take(runner: &mut Runner) -> Result<(), Stop> {
+    // The commands would change its data.
+    if local::home().exists() {
+        let why = "a local cluster is in .holdfast/ (`cargo xtask down --wipe` removes it)";
+        return Err(Stop::Skipped(why.to_owned()));
     }
-    local::home()
-        .exists()
-        .then(|| "a local cluster is in .holdfast/ (`cargo xtask down --wipe` removes it)".to_owned())
-}
-
-/// A shell that runs `script`. It prints each command, and stops at the first that fails.
-pub(crate) fn command(script: &str) -> Command {
-    let mut command = Command::new("bash");
-    command
-        .args(["-euxo", "pipefail", "-c", script])
-        .current_dir(workspace::root());
-    command
+    let mut shell = Command::new("bash");
+    shell.args(["-euxo", "pipefail", "-c", &script()?]);
+    let end = runner.run_as_one_test(shell.current_dir(workspace::root()));
+    clean_up();
+    Ok(end?)
 }
 
 /// Stops the local cluster, and deletes its data and the files that the tutorial creates.
-pub(crate) fn clean_up() {
+fn clean_up() {
     let _ = crate::down::run(&["--wipe".to_owned()]);
     for file in [
         "accounts.jsonl",
