@@ -160,8 +160,9 @@ mod tests {
                 .unwrap();
             watch.cost("step", "ok").unwrap()
         };
-        // The limit ends the loop after a second of CPU time, however busy the machine is.
-        assert!(cost_of("ulimit -t 1; while :; do :; done").cpu_s >= 0.9);
+        // The loop ends by its own CPU time, however busy the machine is.
+        let busy = "until read -ra stat </proc/$$/stat; ((stat[13] + stat[14] > 50)); do :; done";
+        assert!(cost_of(busy).cpu_s >= 0.5);
         let asleep = cost_of("sleep 1");
         assert!(asleep.time_s >= 1.0 && asleep.cpu_s < 0.9, "{asleep}");
     }
