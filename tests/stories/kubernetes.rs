@@ -292,6 +292,7 @@ fn an_issuer_makes_a_new_revision_that_admits_no_unknown_caller() {
         }
     };
     let issuer = "tokens.issuers[0].name=staff,tokens.issuers[0].audience=holdfast,\
+                  tokens.issuers[0].require_claims.hd=example.com,\
                   tokens.issuers[0].issuer=https://login.example";
     let [before, after] = ["region=eu", issuer].map(|set| helm.render("template", set));
     assert_ne!(
@@ -303,6 +304,7 @@ fn an_issuer_makes_a_new_revision_that_admits_no_unknown_caller() {
         "[[tls.issuers]]",
         "require_client_cert = false",
         "require_identity = true",
+        r#"require_claims."hd" = "example.com""#,
     ] {
         assert!(config.contains(line), "{config}");
     }

@@ -60,7 +60,7 @@ impl Call {
             .tls
             .as_ref()
             .map_or(Shown::NotAsked, |tls| tls.shown(connection));
-        let has_certificate = matches!(shown, Shown::Name(_) | Shown::Nameless);
+        let has_certificate = matches!(shown, Shown::Name(_) | Shown::Nameless(_));
         let (named, token) = match token(node, &shown, metadata, connection) {
             Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
             Ok(None) => (caller(shown, metadata), Ok(None)),
@@ -163,8 +163,7 @@ pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Pro
             )]));
         }
         Shown::Name(name) => return Ok(Caller::new(name)),
-        Shown::Nameless => {
-            let otherwise = "must have a DNS name, a URI, an email or IP address, or a common name";
+        Shown::Nameless(otherwise) => {
             return Err(Problem::invalid(vec![FieldViolation::new(
                 "client certificate",
                 otherwise,
@@ -206,7 +205,7 @@ mod tests {
         assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
         // A caller without a certificate cannot take the name in the certificate of another caller.
         assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "unverified:billing");
-        let problem = named(&Shown::Nameless, &metadata).unwrap_err();
+        let problem = named(&Shown::Nameless("has no name"), &metadata).unwrap_err();
         assert_eq!(problem.violations[0].field, "client certificate");
         for bad in [String::new(), "x".repeat(129)] {
             metadata.insert(CALLER, bad.parse().unwrap());

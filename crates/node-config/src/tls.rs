@@ -1,5 +1,6 @@
 //! The settings by which a node knows its callers: certificates and tokens.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,10 @@ pub struct TlsSection {
     pub peer_name: String,
     /// Which name of a certificate is the caller's. With `dns`, it is the alphabetically first DNS
     /// name. Without one, URIs, email addresses, IP addresses and finally `CN=` with the common
-    /// name are tried in this order. With `uri`, URIs come first. Default: `dns`.
+    /// name are tried in this order. A client's `localhost` or loopback address comes last. With
+    /// `uri`, URIs come first. With `upn`, `UPN=` with the user principal name in lower case comes
+    /// first. A common name beside a principal name or a second common name is refused. Default:
+    /// `dns`.
     #[serde(default)]
     pub client_name: ClientName,
     /// Refuse clients without a certificate, even if they have a token. Default: false.
@@ -68,6 +72,8 @@ pub enum ClientName {
     Dns,
     /// A URI, such as a SPIFFE ID.
     Uri,
+    /// A user principal name of Active Directory.
+    Upn,
 }
 
 /// `[[tls.issuers]]`: one for each issuer of [tokens](access.md#tokens).
@@ -79,12 +85,19 @@ pub struct IssuerSection {
     /// The claim `iss` of its tokens. The keys are found there by OpenID Connect Discovery, unless
     /// `keys_url` or `keys_file` is set.
     pub issuer: String,
+    /// Other spellings of `iss` in tokens with the same keys, such as `["accounts.google.com"]`.
+    #[serde(default)]
+    pub other_spellings: Vec<String>,
     /// What the claim `aud` must contain. Use one that is only for this cluster.
     pub audience: String,
     /// The claim that names the caller. `email` counts only with `email_verified`, and is put into
     /// lower case. Default: `sub`.
     #[serde(default = "default_claim")]
     pub claim: String,
+    /// Claims that each token must have, such as `{ hd = "example.com" }`. A claim with a list must
+    /// contain the value.
+    #[serde(default)]
+    pub require_claims: BTreeMap<String, String>,
     /// The address of its JSON Web Key Set. It needs `https`, except on loopback.
     pub keys_url: Option<String>,
     /// A file with that set.
@@ -96,6 +109,11 @@ pub struct IssuerSection {
 }
 
 impl IssuerSection {
+    /// All values of `iss` in its tokens.
+    pub fn spellings(&self) -> impl Iterator<Item = &String> {
+        [&self.issuer].into_iter().chain(&self.other_spellings)
+    }
+
     /// Whether its callers are named by their email address.
     pub fn names_by_email(&self) -> bool {
         self.claim == "email"
@@ -142,8 +160,12 @@ impl TlsSection {
             let is_letter = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
             let is_name = (1..=32).contains(&one.name.len()) && one.name.bytes().all(is_letter);
             let earlier = || self.issuers[..at].iter();
-            let is_twin =
-                |other: &IssuerSection| other.issuer == one.issuer && other.audience == one.audience;
+            let is_twin = |other: &IssuerSection| {
+                let mut shared = other
+                    .spellings()
+                    .filter(|text| one.spellings().any(|own| own == *text));
+                other.audience == one.audience && shared.next().is_some()
+            };
             for (setting, is_wrong, why) in [
                 (
                     "name",

@@ -35,7 +35,8 @@ const CLIENTS_NAMED_MAX: usize = 5;
 /// lacks a required name or usage, or is from another authority.
 pub fn check_certificates(config: &Config) -> Result<(), StartError> {
     SpanExporter::check(config)?;
-    let objections = Tls::load(config)?.map_or_else(Vec::new, |tls| tls.objections());
+    let all = |tls: Tls| [tls.objections(), tls.unusable_issuer_files()].concat();
+    let objections = Tls::load(config)?.map_or_else(Vec::new, all);
     if objections.is_empty() {
         Ok(())
     } else {

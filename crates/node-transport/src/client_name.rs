@@ -9,56 +9,99 @@ use std::net::IpAddr;
 use holdfast_node_config::ClientName;
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
+use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
+const NAMELESS: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
+const AMBIGUOUS: &str = "has a common name that other holders may share; give it a name of its own, or set \
+                         tls.client_name = \"upn\" for certificates from Active Directory";
+/// The type of a user principal name in Active Directory.
+const UPN: &str = "1.3.6.1.4.1.311.20.2.3";
+
 /// The name of the holder of this certificate: the alphabetically first of its DNS names. If it has
-/// none, its URIs, email addresses, IP addresses and common name are tried in this order. `None`:
-/// it has no usable name. `first` may put URIs before DNS names.
+/// none, its URIs, email addresses, IP addresses and common name are tried in this order. `first`
+/// may put another kind before these. An error says why there is no usable name.
 ///
-/// `peer_name` is used only if there is no other DNS name, because it is in the certificate of
-/// every node.
+/// Many certificates have `peer_name` or a name of the loopback interface. So those count only if
+/// nothing else tells the holder apart.
 pub(super) fn client_name(
     certificate: &CertificateDer<'_>,
     peer_name: &str,
     first: ClientName,
-) -> Option<String> {
+) -> Result<String, &'static str> {
     // The handshake has checked signature and validity.
-    let names = EndEntityCert::try_from(certificate).ok()?;
+    let names = EndEntityCert::try_from(certificate).map_err(|_| NAMELESS)?;
     let dns = || names.valid_dns_names().map(str::to_ascii_lowercase);
+    // Nodes may share a name, which their rules may use.
+    let is_node = dns().any(|name| name == peer_name);
     let host = || {
-        dns()
-            .filter(|name| name != peer_name)
-            .min()
-            .or_else(|| dns().min())
+        let own = dns().filter(|name| name != peer_name && (is_node || !is_local(name)));
+        own.min().or_else(|| is_node.then(|| peer_name.to_owned()))
     };
     let uri = || names.valid_uri_names().min().map(str::to_owned);
     let usual = match first {
         ClientName::Dns => host().or_else(uri),
         ClientName::Uri => uri().or_else(host),
+        ClientName::Upn => {
+            let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| NAMELESS)?;
+            principal(&parsed).or_else(host).or_else(uri)
+        }
     };
-    usual.or_else(|| rarely(certificate))
+    usual.map_or_else(|| rarely(certificate, dns().min()), Ok)
+}
+
+/// Whether every machine has this name or address.
+fn is_local(name: &str) -> bool {
+    let is_address = name
+        .parse()
+        .is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified());
+    let name = name.trim_end_matches('.').trim_end_matches(".localdomain");
+    is_address || name.ends_with(".localhost") || ["localhost", "ip6-localhost"].contains(&name)
+}
+
+fn other_names<'c>(certificate: &'c X509Certificate<'_>) -> impl Iterator<Item = &'c GeneralName<'c>> {
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    extension.into_iter().flat_map(|names| &names.value.general_names)
+}
+
+/// The user principal name. Its prefix, like `CN=`, keeps it apart from other kinds of names,
+/// because an authority that has checked one kind may not have checked the other.
+fn principal(certificate: &X509Certificate<'_>) -> Option<String> {
+    let names = other_names(certificate).filter_map(|name| match name {
+        GeneralName::OtherName(kind, tagged) if kind.to_id_string() == UPN => {
+            let (_, text) = <&str>::from_der(Any::from_der(tagged).ok()?.1.data).ok()?;
+            Some(format!("UPN={}", text.to_ascii_lowercase()))
+        }
+        _ => None,
+    });
+    names.min()
 }
 
 /// The email address, IP address or common name in a certificate. Few clients are known by these.
-fn rarely(certificate: &CertificateDer<'_>) -> Option<String> {
-    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let alternative = certificate.subject_alternative_name().ok().flatten();
-    let names = alternative.map_or(&[][..], |names| &names.value.general_names[..]);
-    let emails = names.iter().filter_map(|name| match name {
+/// `local` is its DNS name of the loopback interface.
+fn rarely(certificate: &CertificateDer<'_>, local: Option<String>) -> Result<String, &'static str> {
+    let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NAMELESS)?;
+    let emails = other_names(&certificate).filter_map(|name| match name {
         GeneralName::RFC822Name(email) => Some((*email).to_owned()),
         _ => None,
     });
-    let addresses = names.iter().filter_map(|name| match name {
+    let addresses = other_names(&certificate).filter_map(|name| match name {
         GeneralName::IPAddress(bytes) => ip(bytes).map(|ip| ip.to_string()),
         _ => None,
     });
-    let common = certificate.subject().iter_common_name().next();
-    emails
-        .min()
-        .or_else(|| addresses.min())
-        // `CN=` keeps it apart from DNS names, because an authority that has checked one kind of
-        // name may not have checked the other.
-        .or_else(|| Some(format!("CN={}", common?.as_str().ok()?)))
+    let (shared, own): (Vec<String>, Vec<String>) = addresses.partition(|address| is_local(address));
+    if let Some(name) = emails.min().or(own.into_iter().min()) {
+        return Ok(name);
+    }
+    let mut all = certificate.subject().iter_common_name();
+    let common = all.next().and_then(|name| name.as_str().ok());
+    // In Active Directory, a common name is unique only in its container.
+    if all.next().is_some() || principal(&certificate).is_some() {
+        return Err(AMBIGUOUS);
+    }
+    let local = local.or(shared.into_iter().min());
+    let common = common.filter(|name| local.is_none() || !is_local(name));
+    common.map(|name| format!("CN={name}")).or(local).ok_or(NAMELESS)
 }
 
 fn ip(bytes: &[u8]) -> Option<IpAddr> {
@@ -81,6 +124,7 @@ mod tests {
         let dns = |name: &str| SanType::DnsName(name.try_into().unwrap());
         let uri = |uri: &str| SanType::URI(uri.try_into().unwrap());
         let email = |email: &str| SanType::Rfc822Name(email.try_into().unwrap());
+        let address = |bytes: [u8; 4]| SanType::IpAddress(bytes.into());
         let table = [
             (vec![dns("billing.example")], "", Some("billing.example")),
             (vec![dns("b.example"), dns("A.example")], "", Some("a.example")),
@@ -99,13 +143,31 @@ mod tests {
                 Some("spiffe://x/shop"),
             ),
             (vec![email("ops@example.com")], "ops", Some("ops@example.com")),
-            (
-                vec![SanType::IpAddress([10, 0, 0, 7].into())],
-                "",
-                Some("10.0.0.7"),
-            ),
+            (vec![address([10, 0, 0, 7])], "", Some("10.0.0.7")),
             (vec![], "billing", Some("CN=billing")),
             (vec![], "", None),
+            (
+                vec![dns("localhost"), dns("shop.example")],
+                "",
+                Some("shop.example"),
+            ),
+            (vec![dns("localhost.localdomain"), email("a@x")], "", Some("a@x")),
+            (
+                vec![dns("localhost"), address([127, 0, 0, 1])],
+                "ann",
+                Some("CN=ann"),
+            ),
+            (
+                vec![address([127, 0, 0, 1]), address([192, 0, 2, 1])],
+                "",
+                Some("192.0.2.1"),
+            ),
+            (vec![dns("localhost")], "localhost", Some("localhost")),
+            (
+                vec![dns("localhost"), dns(PEER), dns("zurich.example")],
+                "",
+                Some("localhost"),
+            ),
         ];
         for (names, common, expected) in table {
             let mut params = CertificateParams::default();
@@ -116,9 +178,37 @@ mod tests {
             }
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
             assert_eq!(
-                client_name(certificate.der(), PEER, ClientName::Dns).as_deref(),
+                client_name(certificate.der(), PEER, ClientName::Dns)
+                    .ok()
+                    .as_deref(),
                 expected,
                 "{names:?} {common}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_certificate_from_active_directory_is_named_only_by_its_principal() {
+        let kind = Vec::from_iter(UPN.split('.').map(|number| number.parse().unwrap()));
+        for (container, has_principal) in [
+            (DnType::CustomDnType(vec![2, 5, 4, 3]), true),
+            (DnType::CustomDnType(vec![2, 5, 4, 3]), false),
+            (DnType::OrganizationalUnitName, true),
+        ] {
+            let mut params = CertificateParams::default();
+            params.distinguished_name = DistinguishedName::new();
+            params.distinguished_name.push(container, "Users");
+            params.distinguished_name.push(DnType::CommonName, "Ann Lee");
+            let principal = SanType::OtherName((kind.clone(), "Ann.Lee@corp.example".into()));
+            params
+                .subject_alt_names
+                .extend(has_principal.then_some(principal));
+            let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            let name = |first| client_name(certificate.der(), PEER, first);
+            assert_eq!(name(ClientName::Dns), Err(AMBIGUOUS));
+            assert_eq!(
+                name(ClientName::Upn).ok().as_deref(),
+                has_principal.then_some("UPN=ann.lee@corp.example")
             );
         }
     }

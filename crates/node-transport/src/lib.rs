@@ -80,8 +80,8 @@ pub use token::Token;
 pub enum Shown {
     /// A certificate with this name.
     Name(String),
-    /// A certificate without a usable name.
-    Nameless,
+    /// A certificate without a usable name, and why.
+    Nameless(&'static str),
     /// No certificate, although this node asks for one.
     Nothing,
     /// This node does not ask for certificates.

@@ -123,6 +123,10 @@ impl Tls {
 
     pub async fn follow_issuers(&self) {}
 
+    pub fn unusable_issuer_files(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     pub fn issuer_troubles(&self) -> Vec<String> {
         Vec::new()
     }

@@ -429,7 +429,7 @@ impl Tls {
         match Client::certificate(extensions) {
             None => Shown::Nothing,
             Some(shown) => client_name(shown, self.peer_name(), self.0.section.client_name)
-                .map_or(Shown::Nameless, Shown::Name),
+                .map_or_else(Shown::Nameless, Shown::Name),
         }
     }
 
@@ -454,6 +454,11 @@ impl Tls {
         if let Some(tokens) = &self.0.tokens {
             tokens.follow_issuers().await;
         }
+    }
+
+    /// A message for each issuer whose authority cannot be read. A node starts even so.
+    pub fn unusable_issuer_files(&self) -> Vec<String> {
+        self.0.tokens.iter().flat_map(Tokens::unusable_files).collect()
     }
 
     /// A message for each issuer whose keys cannot be read.

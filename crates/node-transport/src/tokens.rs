@@ -15,14 +15,14 @@ use holdfast_api::{TOKEN_BYTES_MAX, TOKEN_KEY};
 use holdfast_node_config::IssuerSection;
 use holdfast_types::Millis;
 use holdfast_wire::status::{Problem, Reason};
-use jsonwebtoken::AlgorithmFamily;
+use jsonwebtoken::{AlgorithmFamily, Header};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use tonic::metadata::MetadataMap;
 
 use self::claims::Claims;
-use self::issuer::Issuer;
-use super::token::{Token, invalid};
+use self::issuer::{Issuer, Key};
+use super::token::{Token, invalid, require_unexpired};
 
 /// Maximum number of cached tokens. Each takes less than 500 bytes.
 const KNOWN_MAX: usize = 20_000;
@@ -117,39 +117,18 @@ impl Tokens {
         }
         let issuer = self.issuer_of(&claims)?;
         let (caller, expires) = (claims.caller(&issuer.section)?, claims.expiry(now)?);
-        let keys = issuer.keys_for(&header);
-        if keys.is_empty() {
-            return Err(issuer.lacks_key(claims.issued()));
-        }
-        if wrong.add(0) >= WRONG_SIGNATURES_MAX {
-            let why =
-                "the token was not checked, because this connection has sent too many with wrong signatures";
-            return Err(Problem::new(Reason::TokenNotChecked, why));
-        }
-        match keys
-            .iter()
-            .find(|key| signatures::is_right(text, header.alg, &key.public))
-        {
-            Some(key) => Ok(Token::new(caller, expires, &key.trust)),
-            None => {
-                wrong.add(1);
-                // The issuer may have a new key under the same ID, or under none.
-                issuer.wake();
-                Err(invalid("signature", "has a wrong signature"))
-            }
-        }
+        // The audit log names the holder of an expired token, if its signature is right.
+        let signer = issuer_key(issuer, (text, &header), &claims, wrong);
+        let key = signer.or_else(|problem| require_unexpired(expires, now).and(Err(problem)))?;
+        Ok(Token::new(caller, expires, &key.trust))
     }
 
     fn issuer_of(&self, claims: &Claims) -> Result<&Issuer, Problem> {
-        let named = || {
-            self.issuers
-                .iter()
-                .filter(|one| claims.is_from(&one.section.issuer))
-        };
+        let named = || self.issuers.iter().filter(|one| claims.is_from(&one.section));
         let Some(first) = named().next() else {
             return Err(invalid("issuer", "is from an issuer that is not in tls.issuers"));
         };
-        let found = named().find(|one| claims.is_for(&one.section.audience));
+        let found = named().find(|one| claims.has("aud", &one.section.audience));
         found.ok_or_else(|| {
             invalid(
                 "audience",
@@ -163,8 +142,43 @@ impl Tokens {
         futures::future::join_all(self.issuers.iter().map(Issuer::follow)).await;
     }
 
+    /// A message for each issuer whose authority cannot be read.
+    pub(super) fn unusable_files(&self) -> impl Iterator<Item = String> {
+        self.issuers.iter().filter_map(|Issuer { section, .. }| {
+            let why = fetching::authorities(section.ca.as_ref()?).err()?;
+            Some(format!("issuer {}: {why}", section.name))
+        })
+    }
+
     /// A message for each issuer whose keys cannot be read.
     pub(super) fn troubles(&self) -> Vec<String> {
         self.issuers.iter().filter_map(Issuer::trouble).collect()
     }
+}
+
+/// The key that has signed a token.
+fn issuer_key(
+    issuer: &Issuer,
+    (text, header): (&[u8], &Header),
+    claims: &Claims,
+    wrong: &WrongSignatures,
+) -> Result<Arc<Key>, Problem> {
+    let keys = issuer.keys_for(header);
+    if keys.is_empty() {
+        return Err(issuer.lacks_key(claims.issued()));
+    }
+    if wrong.add(0) >= WRONG_SIGNATURES_MAX {
+        let why =
+            "the token was not checked, because this connection has sent too many with wrong signatures";
+        return Err(Problem::new(Reason::TokenNotChecked, why));
+    }
+    let signer = keys
+        .into_iter()
+        .find(|key| signatures::is_right(text, header.alg, &key.public));
+    signer.ok_or_else(|| {
+        wrong.add(1);
+        // The issuer may have a new key under the same ID, or under none.
+        issuer.wake();
+        invalid("signature", "has a wrong signature")
+    })
 }

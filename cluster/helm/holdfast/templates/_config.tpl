@@ -66,7 +66,13 @@ adds its id and its host through the environment.
 {{- range $issuers }}
 [[tls.issuers]]
   {{- range $name, $value := . }}
+    {{- if kindIs "map" $value }}
+      {{- range $claim, $wanted := $value }}
+{{ $name }}.{{ toJson $claim }} = {{ toString $wanted | toJson }}
+      {{- end }}
+    {{- else }}
 {{ $name }} = {{ toJson $value }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- if eq $group.role "voter" }}

@@ -97,6 +97,7 @@ impl Transit {
         // This fails if the process has a default provider already, which is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
+            .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(REQUEST_TIME_MAX);

@@ -6,7 +6,7 @@ use holdfast_wire::convert::access::CALLER_BYTES_MAX;
 use holdfast_wire::status::Problem;
 use serde_json::Value;
 
-use crate::token::{invalid, require_unexpired};
+use crate::token::invalid;
 
 /// How far the clock of an issuer may be ahead.
 const AHEAD_MS_MAX: u64 = 60_000;
@@ -22,14 +22,16 @@ impl Claims {
             .map_err(|_| invalid("format", "is not a JSON Web Token"))
     }
 
-    pub(super) fn is_from(&self, issuer: &str) -> bool {
-        self.0["iss"] == issuer
+    pub(super) fn is_from(&self, issuer: &IssuerSection) -> bool {
+        issuer.spellings().any(|spelling| self.0["iss"] == **spelling)
     }
 
-    pub(super) fn is_for(&self, audience: &str) -> bool {
-        match &self.0["aud"] {
-            Value::Array(all) => all.iter().any(|one| one == audience),
-            one => one == audience,
+    /// Whether a claim has this value, or lists it.
+    pub(super) fn has(&self, claim: &str, value: &str) -> bool {
+        match &self.0[claim] {
+            Value::Array(all) => all.iter().any(|one| one == value),
+            Value::Bool(flag) => value.parse() == Ok(*flag),
+            one => one == value,
         }
     }
 
@@ -37,7 +39,7 @@ impl Claims {
         self.time("iat")
     }
 
-    /// When the token expires, if it is valid now.
+    /// When the token expires, unless it is not valid yet.
     pub(super) fn expiry(&self, now: Millis) -> Result<Millis, Problem> {
         let has_begun = self
             .time("nbf")
@@ -48,11 +50,8 @@ impl Claims {
                 "is not valid yet; check the clocks of this node and of the issuer",
             ));
         }
-        let expires = self
-            .time("exp")
-            .ok_or_else(|| invalid("time", "needs a number in the claim `exp`"))?;
-        require_unexpired(expires, now)?;
-        Ok(expires)
+        self.time("exp")
+            .ok_or_else(|| invalid("time", "needs a number in the claim `exp`"))
     }
 
     fn time(&self, claim: &str) -> Option<Millis> {
@@ -63,6 +62,14 @@ impl Claims {
 
     pub(super) fn caller(&self, issuer: &IssuerSection) -> Result<Caller, Problem> {
         let IssuerSection { name, claim, .. } = issuer;
+        if let Some((lacking, _)) = issuer
+            .require_claims
+            .iter()
+            .find(|(one, value)| !self.has(one, value))
+        {
+            let what = format!("lacks the value of `{lacking}` that require_claims names");
+            return Err(invalid("claim", what));
+        }
         let value = self.0[claim].as_str().unwrap_or_default();
         let caller = format!("{TOKEN_CALLER}{name}:{value}");
         // Other text has several spellings, and a rule with `none` would refuse only one of them.

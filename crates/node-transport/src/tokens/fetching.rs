@@ -1,6 +1,7 @@
 //! Reads an issuer's key set from a file, from an address, or through OpenID Connect Discovery.
 
 use std::error::Error;
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -8,8 +9,11 @@ use std::time::Duration;
 use holdfast_node_config::IssuerSection;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, Client, Url};
+use rustls::CertificateError;
 use serde_json::Value;
 
+/// Common firewall rules block a request without one.
+const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -80,18 +84,26 @@ async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
     serde_json::from_slice(&body).map_err(|error| format!("{url} does not send JSON: {error}"))
 }
 
+/// The authorities in the file that the setting `ca` names.
+pub(super) fn authorities(file: &Path) -> Result<Vec<Certificate>, String> {
+    let found = Certificate::from_pem_bundle(text_of(file)?.as_bytes()).ok();
+    found
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| format!("{} is not PEM", file.display()))
+}
+
 /// Each fetch has a new client, because the files of its authority and its token are renewed.
 fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
     // This fails if the process has a default provider already, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder()
+        .user_agent(USER_AGENT)
         .redirect(reqwest::redirect::Policy::none())
         .timeout(ANSWER_TIME_MAX);
     if is_plain {
         builder = builder.no_proxy().tls_certs_only([]);
     } else if let Some(file) = &section.ca {
-        let authorities = Certificate::from_pem_bundle(text_of(file)?.as_bytes());
-        builder = builder.tls_certs_only(authorities.map_err(|_| format!("{} is not PEM", file.display()))?);
+        builder = builder.tls_certs_only(authorities(file)?);
     }
     if let Some(file) = &section.token_file {
         let header = HeaderValue::try_from(format!("Bearer {}", text_of(file)?));
@@ -118,5 +130,18 @@ fn text_of(file: &Path) -> Result<String, String> {
 }
 
 fn innermost(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), innermost)
+    // An `io::Error` does not give the error that it wraps as its source.
+    let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    if let Some(inner) = wrapped.map(|inner| inner as &dyn Error).or(error.source()) {
+        return innermost(inner);
+    }
+    match error.downcast_ref() {
+        Some(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
+            if matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
+        {
+            "its server shows the certificate of an authority; give it one that this authority has signed"
+                .into()
+        }
+        _ => error.to_string(),
+    }
 }

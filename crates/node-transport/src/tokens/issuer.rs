@@ -19,6 +19,7 @@ use crate::token::invalid;
 
 /// The shortest time between two fetches, however many tokens have unknown keys.
 const PAUSE_MS: u64 = 5_000;
+const PAUSE: Duration = Duration::from_millis(PAUSE_MS);
 /// How much longer the next fetch waits if nothing asks for it.
 const REST: Duration = Duration::from_secs(55);
 
@@ -50,10 +51,12 @@ impl Key {
     fn read(json: &Value) -> Option<Self> {
         let published = Jwk::deserialize(json).ok()?;
         let public = DecodingKey::from_jwk(&published).ok()?;
-        let signs = matches!(
-            published.common.public_key_use,
-            None | Some(PublicKeyUse::Signature)
-        );
+        let signs = match &published.common.public_key_use {
+            None | Some(PublicKeyUse::Signature) => true,
+            // SPIFFE's bundles also have keys for certificates.
+            Some(PublicKeyUse::Other(purpose)) => purpose == "jwt-svid",
+            Some(PublicKeyUse::Encryption) => false,
+        };
         (signs && public.family() != AlgorithmFamily::Hmac).then(|| Key {
             published,
             public,
@@ -129,19 +132,23 @@ impl Issuer {
         ))
     }
 
-    /// Fetches the keys again and again.
+    /// Fetches the keys again and again. After a failure, the pauses begin short and grow.
     pub(super) async fn follow(&self) {
+        let mut rest = Duration::ZERO;
         loop {
             let began = SystemClock.now();
             let taken = fetching::key_set(&self.section)
                 .await
                 .and_then(|set| self.take(&set, began));
-            let has_keys = taken.is_ok();
-            self.state.write().trouble = taken.err();
-            tokio::time::sleep(Duration::from_millis(PAUSE_MS)).await;
-            if has_keys {
-                drop(tokio::time::timeout(REST, self.wanted.notified()).await);
-            }
+            let has_failed = taken.is_err();
+            let had_failed = std::mem::replace(&mut self.state.write().trouble, taken.err()).is_some();
+            rest = match (has_failed, had_failed) {
+                (false, _) => REST,
+                (true, false) => Duration::ZERO,
+                (true, true) => REST.min(rest * 2 + PAUSE),
+            };
+            tokio::time::sleep(PAUSE).await;
+            drop(tokio::time::timeout(rest, self.wanted.notified()).await);
         }
     }
 

@@ -37,6 +37,8 @@ impl Issuer {
         let sections = json!([
             { "name": "sso", "issuer": url, "audience": "holdfast" },
             { "name": "people", "issuer": url, "audience": "console", "claim": "email" },
+            { "name": "staff", "issuer": url, "other_spellings": ["short.example"], "audience": "desk",
+              "claim": "oid", "require_claims": { "hd": "shop.example", "groups": "desk" } },
         ]);
         let issuer = Arc::new(Issuer {
             url,
@@ -44,7 +46,8 @@ impl Issuer {
             fetches: AtomicU64::new(0),
         });
         let served = issuer.clone();
-        let keys = move || {
+        let keys = move |headers: axum::http::HeaderMap| {
+            assert!(headers["user-agent"].as_bytes().starts_with(b"holdfast/"));
             served.fetches.fetch_add(1, Relaxed);
             std::future::ready(served.keys.lock().clone())
         };
@@ -200,6 +203,52 @@ async fn a_token_has_only_the_roles_of_its_own_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_token_needs_the_required_claims_and_an_expired_one_is_audited_by_name() {
+    let (issuer, world) = Issuer::with_cluster().await;
+    let rules: [(&str, &[v1::Role]); 2] = [("ops", &[Operator]), ("match:token:staff:*", &[Reader])];
+    world.set("ops", &rules).await.unwrap();
+    let channel = world.without_certificate(1);
+    let token = |claim: &str, value: Value| {
+        let mut claims =
+            json!({ "aud": "desk", "oid": "7", "hd": "shop.example", "groups": ["all", "desk"] });
+        claims[claim] = value;
+        issuer.token(claims)
+    };
+    world
+        .until_read_is("ok", &channel, &token("iss", json!("short.example")))
+        .await;
+    for (claim, value, result) in [
+        ("groups", json!("desk"), "ok"),
+        ("groups", json!(["all"]), "claim"),
+        ("hd", json!(null), "claim"),
+        ("hd", json!("other.example"), "claim"),
+        ("exp", json!(now_s() - 1), "TOKEN_EXPIRED"),
+    ] {
+        assert_eq!(
+            world.read_with(&channel, &token(claim, value)).await,
+            result,
+            "{claim}"
+        );
+    }
+    eventually("the audit log names the holder", || async {
+        let log = world.audit_log().await;
+        log.iter()
+            .any(|record| record.error == "TOKEN_EXPIRED" && record.caller == "token:staff:7")
+    })
+    .await;
+
+    let mut config = world.secured.cluster.configs[&1].clone();
+    config.tls.as_mut().unwrap().issuers[0].ca = Some("/absent.pem".into());
+    let refusal = holdfast_node::check_certificates(&config)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refusal.contains("issuer sso: cannot read /absent.pem"),
+        "{refusal}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn none_refuses_a_person_in_every_realm_and_spelling() {
     let (issuer, world) = Issuer::with_cluster().await;
     let rules: [(&str, &[v1::Role]); 2] = [("ops", &[Operator]), ("match:token:people:*", &[Reader])];
@@ -333,12 +382,14 @@ async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
         "ok"
     );
 
-    *issuer.keys.lock() = IssuerKey::set(&[IssuerKey(2)]);
+    let mut of_spiffe: Value = IssuerKey::set(&[IssuerKey(2)]).parse().unwrap();
+    of_spiffe["keys"][0]["use"] = json!("jwt-svid");
+    *issuer.keys.lock() = of_spiffe.to_string();
     world.until_read_is("ok", &channel, &new).await;
     world.until_read_is("key", &channel, &old).await;
     assert_eq!(reason(&end_of(stream.into_inner()).await), "TOKEN_EXPIRED");
-    // Three nodes have two sections each.
-    assert!(issuer.fetches.load(Relaxed) <= 6 * (1 + began.elapsed().as_secs() / 5));
+    // Three nodes have three sections each.
+    assert!(issuer.fetches.load(Relaxed) <= 9 * (1 + began.elapsed().as_secs() / 5));
 }
 
 impl World {

@@ -82,7 +82,10 @@ impl Api {
         };
         // This fails if the process has a default provider already, which is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let builder = Client::builder().no_proxy().timeout(ANSWER);
+        let builder = Client::builder()
+            .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
+            .no_proxy()
+            .timeout(ANSWER);
         let client = Certificate::from_pem_bundle(account_file("ca.crt")?.as_bytes())
             .and_then(|authorities| builder.tls_certs_only(authorities).build())
             .map_err(|error| Failure::usage(format!("{ACCOUNT}/ca.crt: {}", cause(&error))))?;
