@@ -129,6 +129,20 @@ pub(crate) async fn miswatched(db: &Client, settings: &Settings) -> Attempt<Vec<
     Ok(texts(&db.query(query, &[&tables, &columns]).await?))
 }
 
+/// One sentence for each listed column that a trigger sees as NULL.
+pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+    let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
+    let query = "
+        WITH RECURSIVE listed (id, col) AS (
+            SELECT to_regclass(tab)::oid, col FROM unnest($1::text[], $2::text[]) s (tab, col)
+            UNION SELECT inhrelid, col FROM listed JOIN pg_inherits ON inhparent = id
+        )
+        SELECT format('%s.%I is a virtual column, which triggers cannot read, so changes of that table would be '
+                      'lost; declare it STORED', id::regclass, col)
+        FROM listed JOIN pg_attribute ON attrelid = id AND attname = col AND attgenerated = 'v'";
+    Ok(texts(&db.query(query, &[&tables, &columns]).await?))
+}
+
 /// A column of a table, with quoted names. That of a partition counts as its listed table's.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Named {

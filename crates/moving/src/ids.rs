@@ -53,7 +53,10 @@ impl Verdict {
             });
         };
         let evidence = Evidence::new(&schema, &origins, &queries.search());
-        let mut verdict = Verdict::default();
+        let mut verdict = Verdict {
+            faults: catalog::virtual_columns(db, settings).await?,
+            ..Verdict::default()
+        };
         let listed: BTreeSet<&Named> = schema.columns.values().filter(|one| one.is_listed).collect();
         for column in listed {
             let (table, name) = (&column.table, &column.name);

@@ -13,11 +13,14 @@ use crate::{Attempt, Move, catalog, pooler, refusal};
 
 /// A row that a policy hides would look deleted, so that is made an error. Values have one spelling
 /// whatever the server's defaults are. The locks of a vanished command end within half a minute.
+/// A connection may be idle for as long as another one reads all users.
 const PREPARATION: &str = "
     SET row_security = off; SET default_transaction_isolation = 'read committed'; SET jit = off;
     SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET extra_float_digits = 1; SET bytea_output = 'hex';
     SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3;
     SET idle_in_transaction_session_timeout = '30s'; SET lock_timeout = '3s';
+    SELECT set_config(name, '0', false) FROM pg_settings
+    WHERE name IN ('idle_session_timeout', 'statement_timeout', 'transaction_timeout');
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 

@@ -221,5 +221,41 @@ async fn a_verification_queues_doubts_while_it_reads_later_pages() {
     let _run = site.spawn("run");
     site.until("SELECT is_copied FROM holdfast_move.state").await;
     site.sql(&sql.replace("name AS display_name", slow));
+    site.sql(
+        "ALTER USER mover SET idle_session_timeout = '1s'; ALTER USER mover SET statement_timeout = '1s'",
+    );
     site.expect("verify", 7, "6001").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_generated_id_must_be_one_that_triggers_see() {
+    let Some(site) = Site::start("a_generated_id_must_be_one_that_triggers_see", Cluster::single()).await
+    else {
+        return;
+    };
+    site.open_shop("");
+    let settings = std::fs::read_to_string(site.cluster.path().join("move.toml")).unwrap();
+    site.write("move.toml", &format!("{settings}bans = 'user_id'"));
+    let generate = |kind: &str| {
+        site.sql(&format!(
+            "DELETE FROM users WHERE id > 5; DROP VIEW holdfast_accounts; DROP TABLE IF EXISTS bans;
+             CREATE TABLE bans (doc jsonb, user_id bigint GENERATED ALWAYS AS ((doc->>'user')::bigint) {kind});
+             CREATE VIEW holdfast_accounts AS SELECT id AS account_id, CASE WHEN EXISTS (
+                 SELECT FROM bans WHERE bans.user_id = users.id) THEN 'banned' END AS restrictions FROM users"
+        ))
+    };
+    if site.sql("SELECT current_setting('server_version_num')::int >= 180000") == "t" {
+        generate("");
+        site.expect("check", 7, "bans.user_id is a virtual column").await;
+        site.expect("setup", 4, "declare it STORED").await;
+    }
+    generate("STORED");
+    site.expect("check", 0, "").await;
+    site.set_up().await;
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.sql(r#"INSERT INTO bans VALUES ('{"user": 3}')"#);
+    site.until("SELECT NOT EXISTS (SELECT FROM holdfast_move.queue)")
+        .await;
+    site.holdfast("account get 3", 0, "banned").await;
 }

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use self::Group::{Accounts, Backups, Failures, Files, Libraries, Moves, Operations};
 use super::runner::{Runner, Stop};
+use super::tools;
 use crate::{Failure, workspace};
 
 /// Selects the stories. `--workspace` makes cargo choose the same features as for the unit tests.
@@ -105,10 +106,21 @@ pub(super) fn all(runner: &mut Runner) -> Result<(), Stop> {
     )?)
 }
 
-pub(super) fn of(group: Group, runner: &mut Runner) -> Result<(), Stop> {
+fn filter_of(group: Group) -> String {
     let areas = AREAS.iter().filter(|(_, of, _)| *of == group);
     let modules: Vec<&str> = areas.map(|(module, ..)| *module).collect();
-    run(runner, &format!("test(/^({})::/)", modules.join("|")))
+    format!("test(/^({})::/)", modules.join("|"))
+}
+
+pub(super) fn of(group: Group, runner: &mut Runner) -> Result<(), Stop> {
+    run(runner, &filter_of(group))
+}
+
+/// The stories of moves, with this version of PostgreSQL.
+pub(super) fn moves(version: u32, runner: &mut Runner) -> Result<(), Stop> {
+    let mut command = nextest("run")?;
+    command.env("PATH", workspace::path_with(&tools::postgres(version)?)?);
+    Ok(runner.run_part(command.arg("--no-fail-fast"), &filter_of(Moves))?)
 }
 
 pub(super) fn short(runner: &mut Runner) -> Result<(), Stop> {

@@ -154,15 +154,36 @@ fn succeeds(script: &str) -> bool {
     output.is_ok_and(|output| output.status.success())
 }
 
+/// The directory with the programs of this PostgreSQL, which is installed if it is missing.
+pub(super) fn postgres(version: u32) -> Result<PathBuf, Failure> {
+    // For root, the server runs as another user, who cannot enter root's home.
+    let home = match succeeds(r#"[ "$(id -u)" = 0 ]"#) {
+        true => PathBuf::from("/var/cache/holdfast-tests"),
+        false => home()?,
+    };
+    let prefix = home.join(format!("postgresql-{version}"));
+    let done = prefix.join("installed");
+    if !done.exists() {
+        create_environment(&prefix, &format!("postgresql={version}"))?;
+        fs::write(&done, "").map_err(|why| format!("cannot write {}: {why}", done.display()))?;
+    }
+    Ok(prefix.join("bin"))
+}
+
 /// Only `programs` are linked, so that the package's dependencies hide no program of the system.
 fn from_conda_forge(home: &Path, package: &str, programs: &str) -> Result<(), Failure> {
     let (prefix, links) = (home.join(package), home.join("bin"));
+    fs::create_dir_all(&links).map_err(|why| format!("cannot write to {}: {why}", home.display()))?;
+    create_environment(&prefix, package)?;
+    let programs = programs.split(' ').map(|name| prefix.join("bin").join(name));
+    workspace::run(Command::new("ln").arg("-sf").args(programs).arg(links))
+}
+
+fn create_environment(prefix: &Path, package: &str) -> Result<(), Failure> {
     println!("Installing {package} from conda-forge in {}.", prefix.display());
-    let failed = |why| format!("cannot write to {}: {why}", home.display());
-    fs::create_dir_all(&links).map_err(failed)?;
     // micromamba refuses the remains of an interrupted installation.
     if prefix.exists() {
-        fs::remove_dir_all(&prefix).map_err(failed)?;
+        fs::remove_dir_all(prefix).map_err(|why| format!("cannot remove {}: {why}", prefix.display()))?;
     }
     let mut create = Command::new("micromamba");
     create.args([
@@ -173,9 +194,7 @@ fn from_conda_forge(home: &Path, package: &str, programs: &str) -> Result<(), Fa
         "conda-forge",
         "--prefix",
     ]);
-    workspace::run(create.arg(&prefix).arg(package))?;
-    let programs = programs.split(' ').map(|name| prefix.join("bin").join(name));
-    workspace::run(Command::new("ln").arg("-sf").args(programs).arg(links))
+    workspace::run(create.arg(prefix).arg(package))
 }
 
 #[cfg(test)]
