@@ -13,6 +13,7 @@ mod node;
 mod proxy;
 mod s3;
 mod sparing;
+mod stops;
 
 use std::fs;
 use std::path::Path;

@@ -192,6 +192,15 @@ impl Obstacle {
     }
 }
 
+/// One word of a command in an advice.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_./:@+=,".contains(sign);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
 impl From<EngineError> for BackupError {
     fn from(error: EngineError) -> Self {
         BackupError::Local(error.to_string())

@@ -24,7 +24,7 @@ use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
 pub use self::choice::{Chosen, Wanted};
-pub use self::fence::{Fence, Lifting};
+pub use self::fence::{Fence, LastWrites, Lifting};
 use self::file::Filed;
 pub use self::kin::Kin;
 pub use self::life::Life;

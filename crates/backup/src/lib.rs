@@ -19,7 +19,7 @@
 //! first scheduled backup.
 //!
 //! A [`Ledger`] of erasures is there, too, and so are the [`Generations`], which say which cluster
-//! has replaced which.
+//! has replaced which. The [`Stops`] say whether a cluster has archived all before it stopped.
 //!
 //! Only this crate knows the names and the forms of these files. `holdfast-restore` makes a new
 //! cluster from them. It learns from [`Kin`] and [`Life`] which clusters are related to a state and
@@ -46,16 +46,17 @@ mod reserved;
 mod retention;
 mod rows;
 mod search;
+mod stops;
 mod store;
 mod time;
 mod workers;
 mod write;
 
 pub use corrected::ArchivedCorrections;
-pub use error::{BackupError, Obstacle, Refusal, StoreError, Trouble};
+pub use error::{BackupError, Obstacle, Refusal, StoreError, Trouble, shell_word};
 pub use format::Format;
 pub use generations::{
-    Chosen, Descent, Fence, Generations, Kin, Life, Lifting, Removal, Role, Summary, Wanted,
+    Chosen, Descent, Fence, Generations, Kin, LastWrites, Life, Lifting, Removal, Role, Summary, Wanted,
 };
 pub use key::{Key, Keys};
 pub use ledger::{Doubt, History, Holdings, Keeper, Known, Later, Ledger, Lineage, Predecessors};
@@ -69,6 +70,7 @@ pub use reserved::Reserved;
 pub use retention::{Deletion, delete_expired};
 pub use rows::Rows;
 pub use search::{Head, head, search};
+pub use stops::{Stop, Stops};
 pub use store::{Clock, Patience, Variables};
 pub use time::{parse_time, scheduled_name, time_text};
 pub use workers::{Work, Workers, ahead};

@@ -18,7 +18,7 @@ use holdfast_node_duties::runner::Place::{EveryNode, Leader, UnfencedLeader};
 use holdfast_node_duties::runner::{Duty, Place};
 use holdfast_node_duties::{
     TICK, backups, certificates, due, expiry, fence, founding, indexing, log_clock, privacy, realms,
-    retention, scrubbing, upgrades,
+    retention, scrubbing, stopping, upgrades,
 };
 use holdfast_node_members::{
     applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones,
@@ -141,6 +141,10 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     if node.config.ledger_place().is_some() {
         spawn("the ledger", privacy::ledger::keep(parts.privacy.clone()).boxed());
         spawn("the fence", fence::watch(writer.clone()).boxed());
+        spawn(
+            "the note of the last stop",
+            stopping::keep_withdrawn(shard.clone()).boxed(),
+        );
     }
     if node.tls.is_some() {
         spawn(

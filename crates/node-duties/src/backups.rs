@@ -20,7 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Key, Place, Workers, time_text};
+use holdfast_backup::{BackupError, Key, LogFile, Place, Workers, time_text};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::metric_definitions::{
@@ -37,6 +37,7 @@ use holdfast_wire::v1;
 use parking_lot::{Mutex, MutexGuard};
 
 pub use self::archiver::archive_log;
+pub(crate) use self::archiver::finish_log;
 pub use self::full::make_full_backups;
 pub use self::record::backup_message;
 
@@ -70,7 +71,7 @@ impl Backups {
 
     /// The last moment that the archived log reaches, as far as this node knows.
     pub fn archived_until(&self) -> Option<Millis> {
-        self.archive.lock().archived_until
+        self.archive.lock().archived_until()
     }
 }
 
@@ -84,8 +85,8 @@ struct State {
     digests: VecDeque<(u64, [u8; 16])>,
     /// Whether this node archives the log.
     is_archiver: bool,
-    /// The time of the newest archived entry.
-    archived_until: Option<Millis>,
+    /// The file with the newest archived entry. It has this node's history.
+    end: Option<LogFile>,
     /// Why this node could not look at the archive or continue it the last time.
     log_problem: Option<Problem>,
     /// Why this node could not make a full backup the last time.
@@ -94,15 +95,23 @@ struct State {
     deletion_problem: Option<String>,
 }
 
+impl State {
+    fn archived_until(&self) -> Option<Millis> {
+        self.end.as_ref().map(|end| end.time)
+    }
+}
+
 /// Why a backup was not made.
 #[derive(Debug, thiserror::Error)]
-enum Problem {
+pub(crate) enum Problem {
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error("the log or the state cannot be read: {0}")]
     Unreadable(#[from] io::Error),
     #[error("the node has no state yet")]
     NoState,
+    #[error("the node has not caught up with the cluster since its start")]
+    NotCaughtUp,
     #[error(transparent)]
     ViewLost(EngineError),
     /// Only a simulation interrupts a backup without a cause.
@@ -222,10 +231,10 @@ impl Archive {
     }
 
     /// Notes how far the log is archived, and forgets the digests up to there.
-    fn note_archived(&self, index: u64, time: Millis, is_archiver: bool) {
+    fn note_archived(&self, end: &LogFile, is_archiver: bool) {
         let mut state = self.lock();
-        state.digests.retain(|(noted, _)| *noted > index);
-        state.archived_until = Some(time);
+        state.digests.retain(|(noted, _)| *noted > end.last);
+        state.end = Some(end.clone());
         state.is_archiver = is_archiver;
     }
 }
@@ -240,7 +249,7 @@ pub fn record(backups: &Backups) {
     metrics::gauge!(BACKUP_INTERVAL_SECONDS).set(full_interval(section).as_secs_f64());
     let (index, state) = backups.shard.group.applied();
     backups.archive.note_digest(index, state.digest);
-    let until = backups.archive.lock().archived_until;
+    let until = backups.archived_until();
     let age_ms = until.map(|until| backups.shard.wall().0.saturating_sub(until.0));
     let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
         Duration::from_millis(age_ms).as_secs_f64()
@@ -254,12 +263,12 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
     let state = backups.archive.lock();
     let limit_ms = LATE_MS.max(section.log_interval_seconds * 1_000 * LATE_INTERVALS);
     let since = state
-        .archived_until
+        .archived_until()
         .max(Some(backups.node.started_wall))
         .unwrap_or_default();
     let mut found = Vec::new();
     if since.plus(limit_ms) < backups.shard.wall() {
-        let until = state.archived_until.map(time_text);
+        let until = state.archived_until().map(time_text);
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")
         });
@@ -301,7 +310,13 @@ mod tests {
         assert_eq!(found(1, 9), Some(7));
         assert_eq!(found(8, 11), None);
         assert_eq!(found(12, 40), Some(12));
-        backups.note_archived(7, Millis(1), true);
+        let end = LogFile {
+            first: 1,
+            last: 7,
+            last_term: 1,
+            time: Millis(1),
+        };
+        backups.note_archived(&end, true);
         assert_eq!(found(1, 9), None);
         assert_eq!(found(1, 12), Some(12));
     }

@@ -8,7 +8,8 @@
 //! still believes that it leads does no harm.
 //!
 //! Every node looks for damaged rows (`scrubbing`), reads its `certificates` again, and takes part
-//! in `backups`. The duties in `privacy` finish erasures and keep secrets sealed.
+//! in `backups`, also when it is `stopping`. The duties in `privacy` finish erasures and keep
+//! secrets sealed.
 #![forbid(unsafe_code)]
 #![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
@@ -25,6 +26,7 @@ pub mod realms;
 pub mod retention;
 pub mod runner;
 pub mod scrubbing;
+pub mod stopping;
 pub mod tidying;
 pub mod upgrades;
 

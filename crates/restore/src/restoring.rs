@@ -9,9 +9,9 @@
 //! | [`Restore::carry_out`] | claims, copies, fences, repeats later changes, founds | all else |
 //!
 //! The ledger has the later erasures. The archived log has the later restrictions and changes of
-//! credentials: `log` reads it, `trail` keeps what it did to each account, and `findings` compares
-//! that with the restored state. `circle` and `standings` follow restrictions through merges and
-//! generations, and leave out the steps that the operator has spared.
+//! credentials and identifiers: `log` reads it, `trail` keeps what it did to each account, and
+//! `findings` compares that with the restored state. `circle` and `standings` follow restrictions
+//! through merges and generations, and leave out the steps that the operator has spared.
 
 mod changes;
 mod circle;
@@ -42,14 +42,14 @@ pub use self::findings::{Change, Finding, OUTDATED, Outcome, Part};
 pub use self::order::{Order, Origin, Purpose, RootKeyChoice, Scratch, Surroundings};
 pub use self::plan::Sparing;
 pub use self::questions::Asked;
-pub use self::report::{Changes, Erased, Report};
+pub use self::report::{Changes, Ending, Erased, Report};
 use self::secrets::Secrets;
 pub use self::secrets::open_keys;
 pub use self::trail::Author;
 use crate::erasing::{Erasing, Rescue};
 use crate::restore;
 
-const SHARD: ShardId = ShardId(0);
+pub(crate) const SHARD: ShardId = ShardId(0);
 
 /// A restore that only its data can still stop.
 pub struct Restore<'o> {
@@ -75,7 +75,7 @@ struct Judged {
     secrets: Secrets,
 }
 
-fn local(error: impl ToString) -> BackupError {
+pub(crate) fn local(error: impl ToString) -> BackupError {
     BackupError::Local(error.to_string())
 }
 
@@ -114,8 +114,9 @@ impl Restore<'_> {
         fence.raise(&ready).await?;
         reached!("restore.fence-raised");
         let rest = async {
-            let unconfirmed = fence.await_last_writes(|text| around.note(text)).await?;
-            reading.unknown.extend(unconfirmed);
+            let last_writes = fence.await_last_writes(|text| around.note(text)).await?;
+            reading.unknown.extend(last_writes.warnings);
+            reading.fenced = last_writes.confirmed;
             Box::pin(self.asked.complete_old_place(&*view, &copied.state, around)).await?;
             let mut judged = judged;
             if !planted!("last-erasures-not-read") {
@@ -250,13 +251,20 @@ impl Restore<'_> {
                 .map_err(local)?,
         }
         let log_time = copied.state.stamp.millis();
+        // The ledger's own time is that of the leader's last regular copy.
+        let end = changes.ending.is_complete.then_some(changes.known_until);
         Ok(Report {
             position: copied.position,
             log_time,
             state_digest: copied.state.digest,
             is_proven: copied.is_proven,
             erased: Erased {
-                known_until: judged.later.known_until.unwrap_or_default().max(log_time),
+                known_until: judged
+                    .later
+                    .known_until
+                    .max(end)
+                    .unwrap_or_default()
+                    .max(log_time),
                 has_ledger: judged.later.known_until.is_some(),
                 has_requests: copied.state.has(Feature::RequestsInLedger),
                 repeated,

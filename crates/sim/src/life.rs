@@ -9,7 +9,7 @@
 //! | *one history*, *nothing lost*, *nothing forgotten* | `judges::person`, after each request |
 //! | *ready* | `readiness`, all the time; `delays`, for expiry and slow links |
 //! | *true time* | `clocks`, while and after all clocks are wrong |
-//! | *fence* | `fence`, while a living cluster is replaced |
+//! | *fence* | `fence`, while a living or stopped cluster is replaced |
 //! | *receipts* | `receipts`, all the time |
 //! | *mirror* | `mirror`, while another database takes the writes |
 //! | *repair* | `repair`, after a job was stopped |
@@ -171,6 +171,7 @@ impl World<'_> {
             Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair(fault, *for_ms)).await,
             Chapter::Fence => Box::pin(self.replace_while_serving()).await,
+            Chapter::Stop => Box::pin(self.replace_after_stop()).await,
             Chapter::Spare => self.spare().await,
             Chapter::Recover => self.recover().await,
         }

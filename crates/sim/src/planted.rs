@@ -708,6 +708,14 @@ pub const PLANTED: &[Planted] = &[
         within: 20,
     },
     Planted {
+        name: "stop-archives-nothing",
+        what: "a node that stops in order leaves the last interval out of the ledger and the archive",
+        caught_by: "fence",
+        needs: "the replacement of a cluster that has just stopped; no fault",
+        scenario: Some("life-with-a-stop"),
+        within: 20,
+    },
+    Planted {
         name: "append-times-out-on-slow-link",
         what: "a request with entries has a fixed time, however large it is",
         caught_by: "ready",

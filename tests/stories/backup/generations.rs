@@ -42,7 +42,7 @@ impl Site {
     }
 
     /// Runs lines of a shell, in which `holdfast` calls this cluster.
-    async fn shell(&self, cluster: &Cluster, script: &str) -> CommandOutput {
+    pub(super) async fn shell(&self, cluster: &Cluster, script: &str) -> CommandOutput {
         let (mut shell, plain) = (Command::new("/bin/sh"), cli::command(cluster, &[]));
         shell.args(["-ec", &format!("holdfast() {{ \"$PROGRAM\" \"$@\"; }}\n{script}")]);
         shell.envs(plain.get_envs().map(|(name, value)| (name, value.unwrap())));
@@ -111,7 +111,7 @@ impl Site {
     }
 
     /// Follows a procedure of the manual with these variables. Returns the cluster and the output.
-    async fn follow(&self, title: &str, variables: &str, folder: &str) -> (Cluster, String) {
+    pub(super) async fn follow(&self, title: &str, variables: &str, folder: &str) -> (Cluster, String) {
         let page = include_str!("../../../docs/backups.md");
         let section = page.split_once(&format!("\n### {title}\n")).unwrap().1;
         let block = section
@@ -131,7 +131,7 @@ impl Site {
             output.stderr
         );
         start(&mut new).await;
-        (new, output.stdout)
+        (new, output.stdout + &output.stderr)
     }
 
     /// For each account: its state, its restrictions, and `-` if it has no credential.

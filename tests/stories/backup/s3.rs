@@ -232,6 +232,8 @@ async fn buckets_may_be_locked_cold_basic_or_forbidden() {
     );
     expect(&run(&["verify", "s3://plain"]).await, 2, "may be the newest");
 
+    a_claim_outlasts_a_conflict(&proxy, &cluster).await;
+
     refuse(|_| true, 403, "");
     for command in ["list", "create", "verify"] {
         expect(&run(&[command, "s3://plain"]).await, 8, "403");
@@ -246,6 +248,30 @@ async fn buckets_may_be_locked_cold_basic_or_forbidden() {
         2,
         "install the package ca-certificates",
     );
+}
+
+/// S3 refuses a conditional write beside another one, which may then fail.
+async fn a_claim_outlasts_a_conflict(proxy: &Proxy, cluster: &Cluster) {
+    let mut conflicts = 1;
+    proxy.decide(
+        move |head| match head.starts_with("PUT") && head.contains("/1-claim") && conflicts > 0 {
+            true => {
+                conflicts -= 1;
+                Fate::Refuse(409, "ConditionalRequestConflict")
+            }
+            false => Fate::Pass,
+        },
+    );
+    let new = Cluster::lay_out(Options::one_node());
+    let config = new.config_path(1);
+    let restore = [
+        "restore",
+        "s3://plain",
+        "--replace",
+        "--config",
+        config.to_str().unwrap(),
+    ];
+    expect(&run(proxy, cluster, &restore).await, 0, "this is generation 2");
 }
 
 /// Lets each file be written once, and none be deleted, as a retention policy does. The first

@@ -31,6 +31,7 @@ pub(super) const AREAS: &[(&str, Group, &[&str])] = &[
     ("backup", Backups, &[
         "a_backup_becomes_a_new_cluster_with_the_same_state",
         "moments::a_moment_between_two_changes_is_restored",
+        "stops::going_back_keeps_all_that_was_acknowledged_until_the_stop",
     ]),
     ("bad_input", Accounts, &["errors_for_malformed_requests_name_every_wrong_field"]),
     ("bench", Operations, &["a_load_without_errors_is_reported_correctly"]),

@@ -1,11 +1,12 @@
-//! Reinstate: a restore repeats a deletion, its undoing, changes of legal holds, restrictions and
-//! revocations. These were allowed when they happened, so neither a deadline nor a limit refuses
-//! them now.
+//! Reinstate: a restore repeats a deletion, its undoing, changes of legal holds, restrictions,
+//! revocations and removals of identifiers. These were allowed when they happened, so neither a
+//! deadline nor a limit refuses them now.
 
 use holdfast_types::{CaseId, LegalHold};
 
 use super::{credentials, restriction};
 use crate::draft::{Draft, Effect, Stop};
+use crate::identifiers::List;
 use crate::{ChangeKind, Reinstatement, View};
 
 pub(super) fn reinstate<V: View>(
@@ -39,10 +40,18 @@ pub(super) fn reinstate<V: View>(
         kept.retain(|one| !later.revoked.contains(&one.id));
         credentials::store(draft, &before.id, kept);
     }
+    if !later.removed.is_empty() {
+        let mut list = List::of(&before.identifiers);
+        for one in &later.removed {
+            list.remove_claimed(&one.claim_bytes());
+        }
+        after.identifiers = list.finish(draft, &before.identifiers)?;
+    }
     let kind = match (before.deletion, after.deletion) {
         (None, Some(_)) => ChangeKind::DeletionRequested,
         (Some(_), None) => ChangeKind::Undeleted,
         _ if has_revoked => ChangeKind::CredentialsChanged,
+        _ if after.identifiers != before.identifiers => ChangeKind::IdentifiersChanged,
         // An undoing is a change even if the deletion came after the restored moment. Otherwise a
         // rule for retention would find the account inactive, and delete it again.
         _ if after == before && later.deletion != Some(None) => return Ok(Effect::none(before)),

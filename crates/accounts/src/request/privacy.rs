@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{CaseId, CredentialId, Deletion, Millis, PurposeKeyId, Restriction, Secret};
+use holdfast_types::{
+    CanonicalIdentifier, CaseId, CredentialId, Deletion, Millis, PurposeKeyId, Restriction, Secret,
+};
 
 /// A change that protects a person's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub struct Reinstatement {
     pub restrictions: Vec<Restriction>,
     /// The credentials to revoke.
     pub revoked: Vec<CredentialId>,
+    /// The identifiers to remove.
+    pub removed: Vec<CanonicalIdentifier>,
 }
 
 /// What an account has that can no longer be opened.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use holdfast_consensus::Moment;
 
 use super::{Descent, Generations};
-use crate::{BackupError, LogArchive, Manifest, Obstacle, Place, time_text};
+use crate::{BackupError, LogArchive, Manifest, Obstacle, Place, shell_word, time_text};
 
 /// What the operator has said about the state.
 #[derive(Debug, Clone, Default)]
@@ -216,12 +216,24 @@ impl Generations {
 /// The old cluster's newest state may have the very mistake that its replacement has left out.
 fn too_young(new: &Descent, why: &str) -> BackupError {
     let (id, since) = (&new.cluster_id, time_text(new.time));
-    let place = new.from_place.as_deref().unwrap_or("PLACE");
+    let place = shell_word(new.from_place.as_deref().unwrap_or("PLACE"));
+    // Without these options, the restore would lift later bans and repeat the mistake.
+    let actors = new.spared_actors.iter();
+    let mut spared: String = actors
+        .map(|actor| format!(" --spare-by-actor={}", shell_word(actor)))
+        .collect();
+    if new.has_spared_lines {
+        spared += " --with-plan PLAN";
+    }
+    if !spared.is_empty() {
+        spared += " --reason TEXT";
+    }
     Obstacle::State.because(
         format!("cluster {id} is generation {} since {since}, but none of its backups can be used: {why}", new.generation),
         format!(
-            "if one of its nodes is left, use `holdfast recover`; `holdfast backup restore {place} --cluster {} \
-             --to-index {}` gives the state that it began with, without its later writes",
+            "if one of its nodes is left, use `holdfast recover`; otherwise `holdfast backup restore {place} --config \
+             FILE --replace --fence {id} --cluster {} --to-index {}{spared}` gives the state that it began with, and \
+             its later erasures and bans; add any --spare of its own restore",
             new.from, new.log_index
         ),
     )

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::life::LOOK;
 use super::{DIRECTORY, Descent, Generations, Life, Mark, Member, file};
-use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, time_text};
+use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, shell_word, time_text};
 
 const OVERRIDE: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
                         cluster never runs again, and never restore from its place";
@@ -36,7 +36,7 @@ impl Old {
     fn lift_command(&self) -> String {
         format!(
             "`holdfast backup lift-fence {} --cluster {}`",
-            self.place.shown(),
+            shell_word(self.place.shown()),
             self.cluster_id
         )
     }
@@ -61,19 +61,25 @@ impl Old {
         Life::find(std::slice::from_ref(&self.place), &self.cluster_id).await
     }
 
-    /// Fails if the cluster would not believe a file with these keys.
     async fn require_key(&self, keys: &Keys) -> Result<(), BackupError> {
-        match self.life().await?.and_then(|life| life.end?.key_fingerprint) {
-            Some(needed) if keys.with_fingerprint(&needed).is_none() => Err(Obstacle::Input.because(
-                format!(
-                    "cluster {} believes only files that were written with its key {needed}",
-                    self.cluster_id
-                ),
-                "add that key with --key-file FILE",
-            )),
-            _ => Ok(()),
-        }
+        self.life().await?.map_or(Ok(()), |life| life.require_key(keys))
     }
+}
+
+/// What has become of the clusters after their fence.
+#[derive(Debug, Default)]
+pub struct LastWrites {
+    /// Those that have stored the fence, and have archived all before it.
+    pub confirmed: BTreeSet<String>,
+    /// One for each that goes on.
+    pub warnings: Vec<String>,
+}
+
+/// How the wait for one cluster has ended.
+enum Waited {
+    Confirmed,
+    Stopped,
+    InVain,
 }
 
 /// A restore sets this fence to stop the writes of the clusters that it replaces.
@@ -221,9 +227,9 @@ impl Fence {
     }
 
     /// Waits until each old cluster has stopped, or has stored all that it did before it saw the
-    /// fence. Returns a warning for each that does neither.
-    pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<Vec<String>, BackupError> {
-        let mut warnings = Vec::new();
+    /// fence.
+    pub async fn await_last_writes(&self, mut note: impl FnMut(String)) -> Result<LastWrites, BackupError> {
+        let mut last_writes = LastWrites::default();
         for old in &self.olds {
             let Some(life) = old.life().await? else { continue };
             let (id, rest) = (&old.cluster_id, life.rest(old.place.probe().await?.now));
@@ -234,17 +240,19 @@ impl Fence {
                 "waiting for cluster {id} to see the fence, or to stay silent for {} seconds",
                 rest.as_secs() + 1
             ));
-            if !self.has_ended(life, Instant::now() + rest).await? {
-                warnings.push(format!(
+            match self.await_end(life, Instant::now() + rest).await? {
+                Waited::Confirmed => last_writes.confirmed.extend([id.clone()]),
+                Waited::Stopped => {}
+                Waited::InVain => last_writes.warnings.push(format!(
                     "cluster {id} still runs, and has not confirmed the fence; stop it, because the new cluster lacks \
                      what it does from now on"
-                ));
+                )),
             }
         }
-        Ok(warnings)
+        Ok(last_writes)
     }
 
-    async fn has_ended(&self, mut life: Life, mut silent_at: Instant) -> Result<bool, BackupError> {
+    async fn await_end(&self, mut life: Life, mut silent_at: Instant) -> Result<Waited, BackupError> {
         let give_up = Instant::now() + life.silence() * 3;
         let archive = LogArchive::new(&life.place, &life.cluster_id);
         let (mut fenced_at, mut newest) = (None, None);
@@ -258,18 +266,18 @@ impl Fence {
                 newest = archive.newest(newest.as_ref(), 0).await?;
                 if newest.as_ref().is_none_or(|file| file.time > fenced_at) {
                     reached!("fence.confirmed");
-                    return Ok(true);
+                    return Ok(Waited::Confirmed);
                 }
             }
-            if Instant::now() >= silent_at {
-                return Ok(true);
+            if life.stop().is_some() || Instant::now() >= silent_at {
+                return Ok(Waited::Stopped);
             }
             sleep(LOOK).await;
             if life.refresh().await? {
                 silent_at = Instant::now() + life.silence();
             }
         }
-        Ok(false)
+        Ok(Waited::InVain)
     }
 }
 

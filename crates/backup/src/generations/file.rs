@@ -5,7 +5,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{BackupError, Keys, Place};
+use super::life::LOOK;
+use crate::{BackupError, Keys, Obstacle, Place};
+
+/// How often a file is written that reads back absent.
+const ATTEMPTS: usize = 10;
 
 /// What reading a file has shown.
 #[derive(Default)]
@@ -100,12 +104,26 @@ pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
     keys: &Keys,
 ) -> Result<Filed<T>, BackupError> {
     let content = encode(directory, name, value, keys);
-    place
-        .store
-        .create_if_absent(directory, name, content.into())
-        .await?;
-    place.store.share(directory).await?;
-    read(place, directory, name, keys).await
+    for _ in 0..ATTEMPTS {
+        let store = &place.store;
+        store
+            .create_if_absent(directory, name, content.clone().into())
+            .await?;
+        store.share(directory).await?;
+        // S3 also refuses a write because of another one that then fails.
+        let stored = read(place, directory, name, keys).await?;
+        if stored.exists() {
+            return Ok(stored);
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    Err(Obstacle::Outage.because(
+        format!(
+            "{} says that it has {directory}/{name}, but that is missing",
+            place.shown()
+        ),
+        "run the command again",
+    ))
 }
 
 #[cfg(test)]

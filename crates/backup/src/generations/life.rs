@@ -1,5 +1,6 @@
 //! Whether a cluster still runs, as far as its place shows. Its leader writes the end of the ledger
-//! regularly. All times are those of the place, because the operator's clock may be wrong.
+//! regularly, and its voters note their stops. All times are those of the place, because the
+//! operator's clock may be wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::ledger::{self, End};
 use crate::manifest::random_digits;
-use crate::{BackupError, Ledger, LogArchive, Place};
+use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, Stop, Stops};
 
 /// The interval of a release that did not note its own, seconds.
 const USUAL_INTERVAL_S: u64 = 60;
@@ -26,6 +27,7 @@ pub struct Life {
     pub(crate) written: Millis,
     /// `None`: it has no ledger that can be read, but an archived log.
     pub(crate) end: Option<End>,
+    stop: Option<Stop>,
 }
 
 /// What writing a file has shown about a place.
@@ -78,11 +80,19 @@ impl Life {
                 .await?
                 .map(|file| file.time),
         };
+        let stop = match Stops::new(place, cluster_id).last().await {
+            Err(error) if error.is_outage() => return Err(error),
+            // Without its notes, the cluster counts as one that may still run.
+            read => read.ok().flatten(),
+        };
+        // Nodes of earlier releases withdraw no note.
+        let stop = stop.filter(|stop| end.as_ref().is_none_or(|end| end.time_ms <= stop.log_time.0));
         Ok(written.map(|written| Life {
             place: place.clone(),
             cluster_id: cluster_id.to_owned(),
             written,
             end,
+            stop,
         }))
     }
 
@@ -110,6 +120,30 @@ impl Life {
         Ok(all)
     }
 
+    /// The place with that sign.
+    pub fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// Where it has stopped, if it can have acknowledged nothing later.
+    pub fn stop(&self) -> Option<&Stop> {
+        self.stop.as_ref()
+    }
+
+    /// Fails if the cluster would not believe a file with these keys.
+    pub fn require_key(&self, keys: &Keys) -> Result<(), BackupError> {
+        match self.end.as_ref().and_then(|end| end.key_fingerprint.as_ref()) {
+            Some(needed) if keys.with_fingerprint(needed).is_none() => Err(Obstacle::Input.because(
+                format!(
+                    "cluster {} believes only files that were written with its key {needed}",
+                    self.cluster_id
+                ),
+                "add that key with --key-file FILE",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// The clusters that it was restored from, oldest first, if its ledger can be read.
     pub fn ancestors(&self) -> &[String] {
         self.end.as_ref().map_or(&[], |end| &end.ancestors)
@@ -133,15 +167,21 @@ impl Life {
 
     /// How long it may still count as running, if it gives no further sign.
     pub(super) fn rest(&self, now: Millis) -> Duration {
+        if self.stop.is_some() {
+            return Duration::ZERO;
+        }
         let age = Duration::from_millis(now.0.saturating_sub(self.written.0));
         self.silence().saturating_sub(age)
     }
 
     /// Looks again. Returns whether there is a new sign.
     pub(super) async fn refresh(&mut self) -> Result<bool, BackupError> {
-        let newer = Life::of(&self.place, &self.cluster_id).await?;
-        let newer = newer.filter(|one| (one.written, one.log_clock()) != (self.written, self.log_clock()));
-        Ok(newer.map(|newer| *self = newer).is_some())
+        let Some(newer) = Life::of(&self.place, &self.cluster_id).await? else {
+            return Ok(false);
+        };
+        let is_new = (newer.written, newer.log_clock()) != (self.written, self.log_clock());
+        *self = newer;
+        Ok(is_new && self.stop.is_none())
     }
 
     /// Whether it may still run. This waits if some seconds decide that.

@@ -116,6 +116,29 @@ impl Keeper {
         completed.map(|()| end.last)
     }
 
+    /// The last copy of a node that stops. It lists no files, so an old ledger takes no longer.
+    ///
+    /// # Errors
+    /// As for [`Keeper::copy`].
+    pub async fn finish(
+        mut self,
+        ledger: &Ledger,
+        view: &dyn View,
+        log_clock: Millis,
+        key: Option<&Key>,
+    ) -> Result<(), BackupError> {
+        if ledger.has_all_of(view).await? {
+            return Ok(());
+        }
+        self.copies_until_listing = 1;
+        let copied = self.copy(ledger, view, log_clock, key).await;
+        // A node with more entries may have stopped at the same time.
+        match copied.is_err() && ledger.has_all_of(view).await? {
+            true => Ok(()),
+            false => copied.map(drop),
+        }
+    }
+
     /// The first entry that the ledger was found to lack, until a copy succeeds.
     pub fn first_lost(&self) -> Option<u64> {
         self.first_lost
@@ -159,6 +182,18 @@ impl Keeper {
 }
 
 impl Ledger {
+    /// Whether its end is at least as far as this state, and has the state's history.
+    pub async fn has_all_of(&self, view: &dyn View) -> Result<bool, BackupError> {
+        let end = match self.end().await {
+            Ok(Some(end)) => end,
+            Ok(None) | Err(BackupError::LedgerGap(_)) => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        let last = ledger::last(view).map_err(unreadable)?;
+        let has_last = end.last > last || (end.last == last && stamp_of(view, last)? == end.last_stamp);
+        Ok(has_last && !end.has_other_origin(origin(view)?.as_ref()))
+    }
+
     /// Adds the entries that a state of this ledger's cluster has, but the cluster had not copied
     /// yet. Its successor cannot do that if it has another place.
     pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {

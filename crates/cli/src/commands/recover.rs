@@ -1,7 +1,8 @@
 //! `holdfast recover`
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -9,6 +10,7 @@ use holdfast_consensus::{FormerMember, Survivor};
 use holdfast_formats::json::time_text;
 use holdfast_node::Config;
 use holdfast_restore::{Asked, Origin};
+use holdfast_storage::engine::Engine;
 use holdfast_types::{ShardId, counted};
 use holdfast_wire::convert::time::timestamp;
 use serde_json::{Value, json};
@@ -59,23 +61,33 @@ pub(crate) struct Recover {
 /// Runs the command.
 pub(crate) async fn run(recover: &Recover, global: &Global) -> Result<(), Failure> {
     let config = settings::configuration(&recover.config)?;
-    if !recover.from.join("FORMAT").exists() {
-        let why = format!("{} is not the data directory of a node", recover.from.display());
-        return Err(Failure::usage(why));
-    }
+    require_data_dir(&recover.from)?;
     let ended = Box::pin(create(recover, &config, global)).await;
     // Reading the old directory creates files there, too.
     ended.and(data_dir::give_to_owner(&recover.from))
 }
 
-/// Creates the new cluster, or says what it would have.
-async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(), Failure> {
-    let engine = open_engine(&recover.from).await?;
+/// Refuses any other directory, whose files must not get another owner.
+pub(super) fn require_data_dir(directory: &Path) -> Result<(), Failure> {
+    let why = || format!("{} is not the data directory of a node", directory.display());
+    let is_one = directory.join("FORMAT").exists();
+    is_one.then_some(()).ok_or_else(|| Failure::usage(why()))
+}
+
+/// Opens the data directory of a stopped node.
+pub(super) async fn open_survivor(directory: &Path) -> Result<(Arc<dyn Engine>, Survivor), Failure> {
+    let engine = open_engine(directory).await?;
     let unusable = |error: std::io::Error| {
-        let why = format!("{} cannot be used: {error}", recover.from.display());
+        let why = format!("{} cannot be used: {error}", directory.display());
         with_advice(Failure::new(Exit::Conflict, why))
     };
     let survivor = Survivor::read(&engine, SHARD).await.map_err(unusable)?;
+    Ok((engine, survivor))
+}
+
+/// Creates the new cluster, or says what it would have.
+async fn create(recover: &Recover, config: &Config, global: &Global) -> Result<(), Failure> {
+    let (engine, survivor) = open_survivor(&recover.from).await?;
     let (restoring, directory) = (&recover.restoring, &config.node.data_dir);
     let order = restoring.order(config, &survivor.cluster_id.to_string()).await?;
     let (report, mut document) = (report(&survivor), document(&survivor));
@@ -149,6 +161,18 @@ fn document(survivor: &Survivor) -> Value {
 /// Whether all other members were named as lost. Without `--lost`, only the report is wanted.
 /// Refuses if another member may still run, or if the wrong ones were named.
 async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> Result<bool, Failure> {
+    require_stopped(survivor).await?;
+    let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
+    let named: BTreeSet<u64> = recover.lost.iter().copied().collect();
+    if named == others || named.is_empty() {
+        return Ok(named == others);
+    }
+    let why = format!("--lost must name exactly the other members, so nothing was changed\n{report}");
+    Err(Failure::new(Exit::Conflict, why).hint(confirmation(survivor)))
+}
+
+/// Refuses if another member may still run.
+pub(super) async fn require_stopped(survivor: &Survivor) -> Result<(), Failure> {
     for member in &survivor.others {
         if let Some(address) = listens(member).await {
             return Err(Failure::new(
@@ -158,13 +182,7 @@ async fn is_confirmed(recover: &Recover, survivor: &Survivor, report: &str) -> R
             .hint("if a majority can run, start it instead; otherwise stop this node first"));
         }
     }
-    let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
-    let named: BTreeSet<u64> = recover.lost.iter().copied().collect();
-    if named == others || named.is_empty() {
-        return Ok(named == others);
-    }
-    let why = format!("--lost must name exactly the other members, so nothing was changed\n{report}");
-    Err(Failure::new(Exit::Conflict, why).hint(confirmation(survivor)))
+    Ok(())
 }
 
 /// How to confirm that the other members are lost.
@@ -241,6 +259,7 @@ mod tests {
             last_log: LogPosition { term: 3, index: 40 },
             log_time: Millis(1_772_413_200_000),
             others: vec![member(1, Some(38)), member(3, None)],
+            voter_sets: vec![vec![1, 2, 3]],
         };
         let text = report(&survivor);
         // A longer log of an earlier term may lack entries that were committed.

@@ -60,6 +60,8 @@ pub struct Survivor {
     pub log_time: Millis,
     /// The other members.
     pub others: Vec<FormerMember>,
+    /// The voters. During a change of members, these are the old and the new ones.
+    pub voter_sets: Vec<Vec<NodeId>>,
 }
 
 impl Survivor {
@@ -88,7 +90,11 @@ impl Survivor {
             addresses: addresses.clone(),
             held: guard.held_by(*id),
         });
+        let voter_sets = log.membership.get_joint_config().iter();
         Ok(Survivor {
+            voter_sets: voter_sets
+                .map(|voters| voters.iter().copied().collect())
+                .collect(),
             cluster_id: ClusterId(Uuid::from_bytes(identity.cluster_id)),
             node_id: identity.node_id,
             last_log: LogPosition::of(&log.last),

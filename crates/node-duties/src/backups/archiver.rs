@@ -35,22 +35,40 @@ pub async fn archive_log(backups: Arc<Backups>) {
     // Each look continues where the last one has failed. With a lower priority, the archive would
     // fall behind on a busy node.
     let place = open_place(&backups, section, Priority::Normal).await.briefly();
-    let cluster = backups.node.cluster_id().to_string();
-    let mut archiver = Archiver {
-        backups: &backups,
-        section,
-        log: backups.shard.group.applied_log(),
-        archive: LogArchive::new(&place, &cluster),
-        place,
-        is_same_history: false,
-        end: None,
-        is_mine: false,
-        quiet_looks: 0,
-    };
+    let mut archiver = Archiver::new(&backups, section, place);
     loop {
         let looked = archiver.look().await;
         backups.archive.note_log_problem(looked.err());
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Archives all that a stopping node has applied, at once and whoever's turn it is.
+pub(crate) async fn finish_log(backups: &Backups, place: &Place) -> Result<(), Problem> {
+    let Some(section) = &backups.node.config.backup else {
+        return Ok(());
+    };
+    let mut archiver = Archiver::new(backups, section, place.clone());
+    {
+        let state = backups.archive.lock();
+        if let Some(Problem::OtherHistory(index)) = state.log_problem {
+            return Err(Problem::OtherHistory(index));
+        }
+        (archiver.is_same_history, archiver.end) = (state.end.is_some(), state.end.clone());
+    }
+    let (applied, state) = backups.shard.group.applied();
+    if archiver.reaches(applied).await? {
+        return Ok(());
+    }
+    backups.archive.note_digest(applied, state.digest);
+    let mut continued = Ok(());
+    if archiver.find_end(Duration::ZERO).await? {
+        continued = archiver.continue_archive(Pace::new(f64::INFINITY)).await;
+    }
+    // A locked bucket refuses the file if another node has just written it.
+    match archiver.reaches(applied).await? {
+        true => Ok(()),
+        false => continued.and(Err(Problem::NotCaughtUp)),
     }
 }
 
@@ -71,28 +89,59 @@ struct Archiver<'c> {
     quiet_looks: u32,
 }
 
-impl Archiver<'_> {
+impl<'c> Archiver<'c> {
+    fn new(backups: &'c Backups, section: &'c BackupSection, place: Place) -> Self {
+        Archiver {
+            backups,
+            section,
+            log: backups.shard.group.applied_log(),
+            archive: LogArchive::new(&place, &backups.node.cluster_id().to_string()),
+            place,
+            is_same_history: false,
+            end: None,
+            is_mine: false,
+            quiet_looks: 0,
+        }
+    }
+
+    /// Whether any node has archived this entry.
+    async fn reaches(&self, index: u64) -> Result<bool, BackupError> {
+        let newest = self.archive.newest(self.end.as_ref(), index).await?;
+        Ok(newest.is_some_and(|end| end.last >= index))
+    }
+
     /// Lets the leader begin the ledger first, because a restore takes a reservation without a
     /// ledger for a lost one.
-    async fn await_ledger(&self) {
+    async fn await_ledger(&self, at_most: Duration) {
         let (shard, began) = (&self.backups.shard, Instant::now());
         let is_awaited = || {
             shard
                 .look(ledger::stages)
                 .is_ok_and(|stages| !stages.value.is_kept)
         };
-        while is_awaited() && began.elapsed() < FIRST_LEDGER {
+        while is_awaited() && began.elapsed() < at_most {
             tokio::time::sleep(TICK / 10).await;
         }
     }
 
     /// Looks how far the log is archived, and continues the archive if it is this node's turn.
     async fn look(&mut self) -> Result<(), Problem> {
-        if unlucky!("backup.place-out-of-reach") {
+        if unlucky!("backup.place-out-of-reach") || !self.find_end(FIRST_LEDGER).await? {
             return Ok(());
         }
-        if self.backups.shard.group.founding().is_none() {
+        let patience = patience(&self.backups.shard.group.status(), self.is_mine);
+        if patience.is_none_or(|looks| self.quiet_looks < looks) {
             return Ok(());
+        }
+        self.continue_archive(Pace::new(self.section.rate_mb_max as f64))
+            .await
+    }
+
+    /// Finds the end of the archive, and checks that this node may continue it. `false`: it cannot
+    /// tell yet. A new archive waits for its ledger for at most `first_ledger`.
+    async fn find_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
+        if self.backups.shard.group.founding().is_none() {
+            return Ok(false);
         }
         let is_reserved = self.backups.shard.check_place(&self.place).await?;
         if !is_reserved {
@@ -104,11 +153,11 @@ impl Archiver<'_> {
         if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
             && !self.compare(end, is_reserved).await?
         {
-            return Ok(());
+            return Ok(false);
         }
         self.is_same_history = true;
         if !is_reserved {
-            self.await_ledger().await;
+            self.await_ledger(first_ledger).await;
             self.backups.shard.reserve_place(&self.place).await?;
         }
         if end == self.end {
@@ -120,11 +169,7 @@ impl Archiver<'_> {
         }
         self.note_end();
         self.check_key().await?;
-        let patience = patience(&self.backups.shard.group.status(), self.is_mine);
-        if patience.is_none_or(|looks| self.quiet_looks < looks) {
-            return Ok(());
-        }
-        self.continue_archive().await
+        Ok(true)
     }
 
     /// Checks that the last archived entry is the one in this node's log. Terms do not prove that:
@@ -192,15 +237,12 @@ impl Archiver<'_> {
     fn note_end(&self) {
         if let Some(end) = &self.end {
             self.log.set_archived(end.last);
-            self.backups
-                .archive
-                .note_archived(end.last, end.time, self.is_mine);
+            self.backups.archive.note_archived(end, self.is_mine);
         }
     }
 
     /// Archives what this node has applied since the end of the archive.
-    async fn continue_archive(&mut self) -> Result<(), Problem> {
-        let mut pace = Pace::new(self.section.rate_mb_max as f64);
+    async fn continue_archive(&mut self, mut pace: Pace) -> Result<(), Problem> {
         while !self.backups.node.fatal.has_failed() {
             let next = self.end.as_ref().map_or(0, |end| end.last + 1);
             let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_backup::{BackupError, Holdings, Keeper, Keys, Ledger, Place, Predecessors};
 use holdfast_markers::{crash_point, reached};
-use holdfast_node_shard::realms;
+use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::proposal;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Order, Stages};
@@ -145,6 +145,20 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
         shard.reserve_place(place).await?;
     }
     Ok(())
+}
+
+/// The last copy of a node that stops, whether it leads or not.
+pub(crate) async fn finish(shard: &Shard, place: &Place) -> Result<(), BackupError> {
+    let config = &shard.node.config;
+    shard.check_place(place).await?;
+    if !shard.has(Feature::Erasures) {
+        return Ok(());
+    }
+    let key = config.ledger_key_file().map(read_key).transpose()?;
+    let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
+    let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
+    let keeper = Keeper::every(config.ledger_interval());
+    keeper.finish(&ledger, &*view, log_clock, key.as_ref()).await
 }
 
 /// Logs what the last copy has written again. Returns whether there was any.

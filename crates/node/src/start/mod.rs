@@ -14,7 +14,8 @@
 //!    (HTTP/2's GOAWAY). Answer requests that still arrive, for a limited time.
 //! 3. Finish the work in progress.
 //! 4. Stop consensus and close the other ports.
-//! 5. Send the last traces.
+//! 5. Archive the rest of the ledger and the log.
+//! 6. Send the last traces.
 //!
 //! A node that has failed stops immediately instead, because nothing may be acknowledged after a
 //! failed sync.
@@ -33,9 +34,9 @@ use holdfast_node_base::metric_definitions::UP_INFO;
 use holdfast_node_calls::{Calls, audit};
 use holdfast_node_config::Config;
 use holdfast_node_duties::backups::Backups;
-use holdfast_node_duties::certificates;
 use holdfast_node_duties::privacy::Privacy;
 use holdfast_node_duties::runner::Duties;
+use holdfast_node_duties::{certificates, stopping};
 use holdfast_node_members::leadership::hand_over;
 use holdfast_node_members::rebuilding::DamagedData;
 use holdfast_node_members::{Members, founding, joining, numbering};
@@ -118,6 +119,7 @@ pub async fn start(
     let health = Health::default();
     let Servers { public, mut internal } = serve(&observer, listeners, &health);
     internal.push(tokio::spawn(stop_when_fatal(observer.node.clone())));
+    Box::pin(stopping::withdraw_first(&observer.shard)).await;
     Box::pin(holdfast_node_duties::fence::look_first(&observer.shard)).await;
     let mut background = holdfast_node_background::start(&observer, &health);
     if let Err(error) = Box::pin(founding::at_start(&observer.shard)).await {
@@ -269,6 +271,9 @@ impl NodeHandle {
         servers.extend(take(&self.internal));
         for server in ended(servers, CLOSE).await {
             server.abort();
+        }
+        if observer.node.fatal.reason().is_none() {
+            Box::pin(stopping::archive_rest(&observer.shard, &observer.backups)).await;
         }
         if let Some(exporter) = &observer.calls.exporter {
             exporter.finish(LAST_TRACES).await;

@@ -1,7 +1,7 @@
 //! The later restrictions and changes of credentials, from the log of the state's cluster and those
 //! of its successors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, Life};
@@ -14,7 +14,7 @@ use holdfast_types::{Millis, counted};
 
 use super::log::Log;
 use super::trail::{Start, Trail};
-use super::{Asked, Changes, Outcome, Surroundings, findings};
+use super::{Asked, Changes, Ending, Outcome, Surroundings, findings};
 use crate::erasing::Erasing;
 
 /// What has happened after a state, as far as it was read.
@@ -31,6 +31,8 @@ pub(super) struct Reading<'a> {
     trail: Option<Trail>,
     /// Why changes may be missing, apart from the flaws of the logs.
     pub(super) unknown: Vec<String>,
+    /// The clusters that have archived all that they did before they saw the fence.
+    pub(super) fenced: BTreeSet<String>,
 }
 
 impl<'a> Reading<'a> {
@@ -61,6 +63,7 @@ impl<'a> Reading<'a> {
             starts,
             trail: None,
             unknown: Vec::new(),
+            fenced: BTreeSet::new(),
         }
     }
 
@@ -154,6 +157,29 @@ impl<'a> Reading<'a> {
                 .rfind(|log| log.is_archived)
                 .map_or(self.since, Log::time),
             unknown,
+            ending: self.ending().await?,
+        })
+    }
+
+    /// How the log of the last cluster that has run ends.
+    async fn ending(&self) -> Result<Ending, BackupError> {
+        for log in self.logs.iter().rev() {
+            let id = log.cluster_id();
+            let Some(life) = Life::find(&self.asked.kin.places, id).await? else {
+                continue;
+            };
+            let has_stop = life.stop().is_some_and(|stop| stop.log_index <= log.last_index());
+            // A successor whose place is lost may have gone on.
+            let is_read = log.is_archived && log.flaws.is_empty() && self.asked.kin.gaps.is_empty();
+            return Ok(Ending {
+                cluster_id: id.to_owned(),
+                archive: log.is_archived.then(|| life.place().shown().to_owned()),
+                is_complete: is_read && self.unknown.is_empty() && (has_stop || self.fenced.contains(id)),
+            });
+        }
+        Ok(Ending {
+            cluster_id: self.asked.origin.cluster_id().to_owned(),
+            ..Ending::default()
         })
     }
 

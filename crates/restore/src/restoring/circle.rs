@@ -12,7 +12,7 @@ use holdfast_types::{AccountId, Realm, Restriction};
 
 use super::Sparing;
 use super::standings::{Standing, Standings};
-use super::trail::{Did, Start, Step, Trail, add_longer};
+use super::trail::{Claim, Did, Start, Step, Trail, add_longer};
 
 /// The steps of an account, and of all that later merges connect with it.
 pub(super) struct Circle(BTreeMap<AccountId, Vec<Step>>);
@@ -47,6 +47,25 @@ impl Circle {
     /// All steps, in no order.
     pub(super) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.0.values().flatten()
+    }
+
+    /// The step that has taken an identifier from one of these accounts, unless one of the
+    /// `holders` has got it back. One that is not spared comes first.
+    pub(super) fn removal(&self, claim: &Claim, holders: &[AccountId]) -> Option<&Step> {
+        let last = |with_spared: bool| {
+            let all = self
+                .0
+                .iter()
+                .flat_map(|(id, own)| own.iter().map(move |step| (id, step)));
+            let changes = all.filter_map(|(id, step)| {
+                let adds = step.adds(claim).filter(|adds| !adds || holders.contains(id))?;
+                (with_spared || !step.is_spared).then_some((step, adds))
+            });
+            // Within one entry, the identifier has only moved.
+            let (step, adds) = changes.max_by_key(|(step, adds)| (step.log, step.index, *adds))?;
+            (!adds).then_some(step)
+        };
+        last(false).or_else(|| last(true))
     }
 
     /// The accounts in the restored state. `restored` reads their restrictions.

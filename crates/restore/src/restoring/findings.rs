@@ -7,8 +7,8 @@ use holdfast_accounts::{Reinstatement, Versioned};
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::{account, realm};
 use holdfast_types::{
-    Account, AccountId, AccountState, Credential, CredentialId, CredentialKind, Family, Millis, Realm,
-    Restriction,
+    Account, AccountId, AccountState, Credential, CredentialId, CredentialKind, Family, Identifier, Millis,
+    Realm, Restriction,
 };
 use serde::Serialize;
 
@@ -16,8 +16,8 @@ use super::Sparing;
 use super::circle::Circle;
 use super::standings::Standings;
 use super::trail::{
-    Author, Did, SharedRealm, Step, Trail, distinct, has_same_secret, last_use, lasts_as_long, stays,
-    use_times,
+    Author, Did, SharedRealm, Step, Trail, claim_of, distinct, has_same_secret, last_use, lasts_as_long,
+    stays, use_times,
 };
 
 /// The restriction of an account whose owner's new password or factor is lost.
@@ -41,6 +41,8 @@ pub enum Change {
     CodesUsed,
     /// Credentials have changed, but cannot be opened.
     CredentialsChanged,
+    /// An identifier was removed.
+    Removed,
 }
 
 /// What the restore has done about a change.
@@ -87,6 +89,8 @@ pub enum Part {
     Restriction(Restriction),
     /// A credential.
     Credential(CredentialId, CredentialKind),
+    /// An identifier of the restored account. It is personal data.
+    Identifier(Box<Identifier>),
 }
 
 impl Finding {
@@ -102,6 +106,12 @@ impl Finding {
         };
         let (restriction, revoked) = match (self.change, &self.part) {
             (Change::Added | Change::Lifted, _) => return None,
+            (_, Some(Part::Identifier(one))) => {
+                return Some(Reinstatement {
+                    removed: vec![one.canonical.clone()],
+                    ..Reinstatement::default()
+                });
+            }
             (_, Some(Part::Restriction(one))) => (Some(one.clone()), None),
             (change, Some(Part::Credential(id, _))) => (
                 (self.weakens || change == Change::Replaced).then_some(outdated),
@@ -117,7 +127,7 @@ impl Finding {
     }
 }
 
-/// The findings about the restrictions or the credentials of one account.
+/// The findings about the restrictions, the credentials or the identifiers of one account.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) findings: Vec<Finding>,
@@ -139,9 +149,11 @@ pub(super) fn all<'t>(
     };
     rows(Family::Account)
         .chain(rows(Family::Credential))
+        .chain(rows(Family::Search))
         .map(
             move |(family, row)| match Compared::of(trail, sparing, &view, &row?.0)? {
                 Some(compared) if family == Family::Account => compared.restrictions(&view, now),
+                Some(compared) if family == Family::Search => Ok(compared.identifiers()),
                 Some(compared) => compared.credentials(&view),
                 None => Ok(Found::default()),
             },
@@ -195,10 +207,10 @@ impl<'t> Compared<'t> {
         let Some(realm) = trail.realms.get(&key.realm).filter(|_| exists) else {
             return Ok(None);
         };
-        let Some((restored, _)) = survivor(trail, Some(view), realm, &key.id)? else {
+        let Some((restored, _)) = trail.survivor(Some(view), realm, &key.id)? else {
             return Ok(None);
         };
-        let Some((mut last, mut holders)) = survivor(trail, None, realm, &key.id)? else {
+        let Some((mut last, mut holders)) = trail.survivor(None, realm, &key.id)? else {
             return Ok(None);
         };
         if matches!(restored.state(), AccountState::Deleted | AccountState::Merged) {
@@ -366,6 +378,25 @@ impl<'t> Compared<'t> {
         })
     }
 
+    /// Those that were removed. They may be a stranger's by now, who could reset the password.
+    fn identifiers(&self) -> Found {
+        let removed = self.restored.identifiers.iter().filter_map(|one| {
+            let blamed = Blamed::of(
+                self.circle
+                    .removal(&claim_of(&self.realm.value, one), &self.holders),
+            )?;
+            Some(self.finding(
+                Change::Removed,
+                Some(Part::Identifier(one.clone().into())),
+                blamed,
+            ))
+        });
+        Found {
+            findings: removed.collect(),
+            is_sealed: false,
+        }
+    }
+
     fn restored_credentials(&self, view: &Arc<dyn View>) -> Result<Option<Vec<Credential>>, EngineError> {
         match &self.merged {
             Some(id) => self.trail.brought(view, self.realm, (id, &self.restored.id)),
@@ -445,23 +476,4 @@ impl<'t> Compared<'t> {
 
 fn is_merge(step: &Step) -> bool {
     matches!(step.did, Did::Merge(_) | Did::Unmerge(_))
-}
-
-/// The account that has taken this one over, or else itself, and all on the way there.
-fn survivor(
-    trail: &Trail,
-    view: Option<&Arc<dyn View>>,
-    realm: &SharedRealm,
-    id: &AccountId,
-) -> Result<Option<(Account, Vec<AccountId>)>, EngineError> {
-    let (mut last, mut holders, mut next) = (None, Vec::new(), Some(id.clone()));
-    // Only a gap in the log can make a circle.
-    while let Some(id) = next.take().filter(|id| !holders.contains(id)) {
-        if let Some(found) = trail.account(view, realm, &id)? {
-            next = found.merge.as_ref().map(|merge| merge.survivor.clone());
-            last = Some(found);
-            holders.push(id);
-        }
-    }
-    Ok(last.map(|last| (last, holders)))
 }

@@ -53,6 +53,7 @@ impl Line {
             } => format!("shortened:{code}"),
             Did::Restrict { code, .. } => format!("restricted:{code}"),
             Did::ChangeCredentials { .. } => "credentials".into(),
+            Did::ChangeIdentifiers { .. } => "identifiers".into(),
             Did::Merge(_) => "merged".into(),
             Did::Unmerge(_) | Did::Absorb(_) | Did::Erase | Did::Undelete | Did::Write { .. } => return None,
         };
@@ -84,7 +85,7 @@ fn name_of(realm: &Realm, id: Option<&AccountId>) -> String {
 fn topic(what: &str) -> Option<String> {
     match what.split_once(':').unwrap_or((what, "")) {
         ("deleted" | "purged", "") => Some(ERASED.into()),
-        ("credentials" | "merged" | UNDELETED, "") => Some(what.into()),
+        ("credentials" | "identifiers" | "merged" | UNDELETED, "") => Some(what.into()),
         // A plan cannot tell whether a restriction of the restored state was shortened.
         ("restricted" | "shortened" | "lifted", code) => Some(format!("restriction:{code}")),
         _ => None,

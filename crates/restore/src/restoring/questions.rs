@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{
-    BackupError, Descent, Generations, Kin, Known, Later, Life, LogArchive, Obstacle, Place, time_text,
+    BackupError, Descent, Generations, Kin, Known, Later, Life, LogArchive, Obstacle, Place, shell_word,
+    time_text,
 };
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::View;
@@ -108,12 +109,33 @@ impl<'o> Asked<'o> {
             let possible = self.generations.fence(&self.replaces, &order.new_id()).await?;
             fence.insert(possible).require_stopped(&order.running).await?;
         }
+        self.note_open_ends(around).await?;
         if let Some(place) = &self.new_place {
             place.require_writable().await?;
         }
         Box::pin(self.check_sparing(around)).await?;
         self.decisions.extend(order.sparing.decisions());
         Ok(Restore { asked: self, fence })
+    }
+
+    /// The report says this too, but only after a copy that may take hours.
+    async fn note_open_ends(&self, around: &mut dyn Surroundings) -> Result<(), BackupError> {
+        for id in self
+            .replaces
+            .keys()
+            .filter(|_| matches!(self.origin, Origin::Backup(_)))
+        {
+            if let Some(life) = Life::find(&self.kin.places, id).await?
+                && life.stop().is_none()
+            {
+                around.note(format!(
+                    "cluster {id} has not stopped in order, so its place may lack its last changes; if it no longer \
+                     runs, first run `holdfast backup archive {} DATA_DIR` for each directory that is left",
+                    shell_word(life.place().shown())
+                ));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn later_generations(&self) -> impl Iterator<Item = &Descent> {

@@ -62,6 +62,20 @@ pub struct Changes {
     pub known_until: Millis,
     /// Why changes may be missing.
     pub unknown: Vec<String>,
+    /// Whether more may have happened after `known_until`.
+    pub ending: Ending,
+}
+
+/// How the last cluster that has run ends.
+#[derive(Debug, Clone, Default)]
+pub struct Ending {
+    /// That cluster.
+    pub cluster_id: String,
+    /// The place with its archived log.
+    pub archive: Option<String>,
+    /// Whether all that it has acknowledged was read, because it has stopped in order or has
+    /// confirmed the fence.
+    pub is_complete: bool,
 }
 
 impl Changes {

@@ -7,10 +7,12 @@
 //! | change | the [`Step`]s of an account |
 //! | claim | the accounts that were created later |
 //! | activity | the [`Aside`] of an account |
+//! | search | the claims of all identifiers that an account has had |
 //! | due | only for a plan: what the ledgers have about an account |
 //!
 //! A purge is left out, because an account that is spared still needs its ban.
 
+mod identifiers;
 mod recording;
 mod restricting;
 mod steps;
@@ -32,6 +34,7 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::identifiers::{Claim, claim_of};
 pub(super) use self::steps::{Did, Step};
 use super::Scratch;
 
@@ -207,6 +210,25 @@ impl Trail {
         id: &AccountId,
     ) -> Result<Option<Account>, EngineError> {
         self.row::<kind::Account>(view, realm, id)
+    }
+
+    /// The account that has taken this one over, or else itself, and all on the way there.
+    pub(super) fn survivor(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<(Account, Vec<AccountId>)>, EngineError> {
+        let (mut last, mut holders, mut next) = (None, Vec::new(), Some(id.clone()));
+        // Only a gap in the log can make a circle.
+        while let Some(id) = next.take().filter(|id| !holders.contains(id)) {
+            if let Some(found) = self.account(view, realm, &id)? {
+                next = found.merge.as_ref().map(|merge| merge.survivor.clone());
+                last = Some(found);
+                holders.push(id);
+            }
+        }
+        Ok(last.map(|last| (last, holders)))
     }
 
     /// The credentials in this view, or else the last ones. `None`: their key is not open.

@@ -84,6 +84,8 @@ pub enum Chapter {
     },
     /// A restore replaces the cluster while it serves. Then the fence is lifted.
     Fence,
+    /// The nodes stop in order, and a restore replaces the cluster. Then the fence is lifted.
+    Stop,
     /// An account is deleted by mistake, and purged. A restore spares it.
     Spare,
     /// A member is cut off, and later the others are lost. It is recovered, and the new cluster

@@ -50,7 +50,11 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
         });
     }
     if dice.percent(50) {
-        chapters.push(Chapter::Fence);
+        chapters.push(if dice.percent(60) {
+            Chapter::Fence
+        } else {
+            Chapter::Stop
+        });
     }
     dice.shuffle(&mut chapters[2..]);
     run.network.kbit_per_s = NonZeroU64::new(dice.between(100, 1_000) * 1_000);

@@ -1,8 +1,9 @@
-//! The chapter in which an operator replaces a cluster that still serves, and takes that back.
+//! The chapters in which an operator replaces a cluster that still serves or has just stopped, and
+//! takes that back.
 //!
 //! The judge *fence*: the replacement has each purge, ban and revocation that the old cluster has
-//! acknowledged, also during the restore. The old cluster takes no write while the fence stands,
-//! not even right after a start of all its nodes.
+//! acknowledged, also during the restore, and knows that. The old cluster takes no write while the
+//! fence stands, not even right after a start of all its nodes.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use holdfast_client::v1;
 use holdfast_restore::{Order, Purpose};
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
-use holdfast_types::{AccountId, AccountState, Millis};
+use holdfast_types::{AccountId, AccountState, Millis, NodeId};
 use tokio::time::sleep;
 
 use super::calls::{WITNESS, change};
-use super::disasters::failed;
+use super::disasters::{Checkpoint, failed};
 use super::{Judged, PAUSE, World, eventually};
 use crate::backups::PLACE;
 use crate::judges::Violation;
@@ -27,44 +28,88 @@ use crate::privacy::{REALM, name};
 const JUDGE: &str = "fence";
 /// Enough accounts to go on until the fence is seen.
 const ACCOUNTS: usize = 45;
+/// The default interval of the archive, seconds. The stop comes long before its end.
+const RARELY_S: u64 = 60;
 
 /// An account, and the id of its credential.
 type Victim = (String, String);
 
 impl World<'_> {
     pub(super) async fn replace_while_serving(&self) -> Judged {
-        let victims = self.create_victims().await?;
-        self.checkpoint().await?;
-        let (then, old) = (self.go_back(0), self.cluster.id());
-        then.await_archive().await?;
-        let order = Order {
-            purpose: Some(Purpose::Replace),
-            running: [old.to_string()].into(),
-            relatives: self.relatives(old),
-            ..order_for_trial(self.newest())
-        };
-        let engine: Arc<dyn Engine> =
-            Arc::new(FaultyDisk::new(0).open().map_err(|error| failed(error.into()))?);
+        let (victims, then, mut order) = self.prepare_replacement().await?;
+        order.running.insert(self.cluster.id().to_string());
         let is_over = Cell::new(false);
         let restore = async {
-            let made = async { make_cluster(&order, then.origin().await?, engine.clone()).await }.await;
+            let made = replacement(&order, &then).await;
             is_over.set(true);
-            made.map_err(failed)
+            made
         };
-        let ((), done) = futures::try_join!(Box::pin(restore), Box::pin(self.act_on(&victims, &is_over)))?;
+        let (engine, done) =
+            futures::try_join!(Box::pin(restore), Box::pin(self.act_on(&victims, &is_over)))?;
         self.count_fault("replacement of a living cluster");
-        if let Some(wrong) = lacking(&*engine, &victims[..done]).map_err(failed)? {
-            return Err(Violation::new(JUDGE, format!("the replacement lacks {wrong}")));
-        }
+        require_all(&*engine, &victims[..done])?;
         self.require_fence().await?;
         for id in self.cluster.present() {
             self.cluster.cut_power(id);
             self.cluster.restart(id);
         }
         self.require_fence().await?;
+        self.lift_fence(&order).await
+    }
 
+    pub(super) async fn replace_after_stop(&self) -> Judged {
+        let (victims, then, order) = self.prepare_replacement().await?;
+        let mut nodes = self.cluster.present();
+        for id in &nodes {
+            self.archive_every(*id, RARELY_S);
+            self.cluster.restart(*id);
+        }
+        self.settle().await?;
+        let done = self.act_on(&victims[..6], &Cell::new(false)).await?;
+        self.dice.borrow_mut().shuffle(&mut nodes);
+        for id in &nodes {
+            self.cluster.hold_down(*id);
+            self.cluster.stop(*id);
+            sleep(PAUSE * self.below(10) as u32).await;
+        }
+        let has_stopped = async || Ok(nodes.iter().all(|id| self.cluster.node(*id).is_none()));
+        eventually(JUDGE, "all nodes have stopped", has_stopped).await?;
+        let engine = Box::pin(replacement(&order, &then)).await?;
+        self.count_fault("replacement of a stopped cluster");
+        require_all(&*engine, &victims[..done])?;
+        for id in &nodes {
+            self.archive_every(*id, 1);
+            self.cluster.release(*id);
+        }
+        self.require_fence().await?;
+        self.lift_fence(&order).await
+    }
+
+    fn archive_every(&self, id: NodeId, seconds: u64) {
+        self.cluster.reconfigure(id, |config| {
+            if let Some(backup) = &mut config.backup {
+                backup.log_interval_seconds = seconds;
+            }
+        });
+    }
+
+    /// Returns the accounts to change, an archived moment that has them, and the order to go back.
+    async fn prepare_replacement(&self) -> Judged<(Vec<Victim>, Checkpoint, Order)> {
+        let victims = self.create_victims().await?;
+        self.checkpoint().await?;
+        let then = self.go_back(0);
+        then.await_archive().await?;
+        let order = Order {
+            purpose: Some(Purpose::Replace),
+            relatives: self.relatives(self.cluster.id()),
+            ..order_for_trial(self.newest())
+        };
+        Ok((victims, then, order))
+    }
+
+    async fn lift_fence(&self, order: &Order) -> Judged {
         let lifting = Lifting {
-            cluster_id: old.to_string(),
+            cluster_id: self.cluster.id().to_string(),
             test: Some(order.new.cluster_id.to_string()),
             now: Millis(0),
         };
@@ -129,6 +174,23 @@ impl World<'_> {
             )),
             false => Ok(()),
         }
+    }
+}
+
+/// The state of a replacement, which must know that it has the old cluster's end.
+async fn replacement(order: &Order, then: &Checkpoint) -> Judged<Arc<dyn Engine>> {
+    let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(0).open().map_err(|error| failed(error.into()))?);
+    let made = async { make_cluster(order, then.origin().await?, engine.clone()).await };
+    match made.await.map_err(failed)?.changes.ending.is_complete {
+        true => Ok(engine),
+        false => Err(Violation::new(JUDGE, "the replacement doubts its end".into())),
+    }
+}
+
+fn require_all(engine: &dyn Engine, victims: &[Victim]) -> Judged {
+    match lacking(engine, victims).map_err(failed)? {
+        Some(wrong) => Err(Violation::new(JUDGE, format!("the replacement lacks {wrong}"))),
+        None => Ok(()),
     }
 }
 

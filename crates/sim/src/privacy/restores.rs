@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_accounts::{View as _, find_person, kind};
 use holdfast_backup::{BackupError, Chosen, Generations, Keys, Later, Ledger, Lineage, Manifest, Place};
 use holdfast_consensus::{Moment, NewCluster, PeerAddresses};
-use holdfast_restore::{Asked, Order, Origin, Scratch, Surroundings};
+use holdfast_restore::{Asked, Order, Origin, Report, Scratch, Surroundings};
 use holdfast_storage::engine::{Engine, View};
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_storage::schema::{self, RowView};
@@ -70,13 +70,12 @@ pub(crate) async fn make_cluster(
     order: &Order,
     origin: Origin,
     engine: Arc<dyn Engine>,
-) -> Result<(), Failed> {
+) -> Result<Report, Failed> {
     let (places, new_id) = (vec![Place::open(PLACE)?], order.new.cluster_id.to_string());
     let generations = Generations::read(places, Keys::default(), Some(new_id)).await?;
     let asked = Box::pin(Asked::ask(order, origin, generations, &mut Operator)).await?;
     let prepared = Box::pin(asked.prepare(&mut Operator)).await?;
-    Box::pin(prepared.carry_out(engine, &mut Operator)).await?;
-    Ok(())
+    Ok(Box::pin(prepared.carry_out(engine, &mut Operator)).await?)
 }
 
 /// The rows of the people's realm in a state.

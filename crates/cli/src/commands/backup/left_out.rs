@@ -1,4 +1,4 @@
-//! The file in the new data directory that names the later restrictions and changes of credentials.
+//! The file in the new data directory that names the later restrictions, revocations and removals.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -50,6 +50,10 @@ enum ShownPart<'f> {
         credential: String,
         kind: &'static str,
     },
+    /// Without its value, which is personal.
+    Identifier {
+        kind: String,
+    },
 }
 
 /// An [`Author`], as far as it is known.
@@ -74,6 +78,9 @@ fn shown_part(part: &Part) -> ShownPart<'_> {
             code: &one.code,
             until: one.expire_time.map(time_text),
             case: &one.case_reference,
+        },
+        Part::Identifier(one) => ShownPart::Identifier {
+            kind: one.canonical.kind.name().to_lowercase(),
         },
         Part::Credential(id, kind) => ShownPart::Credential {
             credential: id.to_string(),
@@ -155,8 +162,16 @@ fn repeat(finding: &Finding) -> Option<String> {
         false => String::new(),
     };
     let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", quoted(code));
-    if finding.awaits_purge && !repair.revoked.is_empty() {
+    if finding.awaits_purge && !(repair.revoked.is_empty() && repair.removed.is_empty()) {
         return Some(restrict(OUTDATED));
+    }
+    if let Some(Part::Identifier(one)) = &finding.part {
+        let (kind, issuer) = (one.canonical.kind.name().to_lowercase(), &one.canonical.issuer);
+        let colon = if issuer.is_empty() { "" } else { ":" };
+        let identifier = quoted(&format!("{kind}{colon}{issuer}={}", one.value));
+        return Some(format!(
+            "holdfast account identifiers {name} --remove {identifier}"
+        ));
     }
     let with_terms = |one: &Restriction| {
         let until = one

@@ -1,5 +1,6 @@
 //! `holdfast backup …`: one file per command, and what several of them share.
 
+mod archive;
 mod copy_progress;
 mod create;
 mod delete;
@@ -46,6 +47,7 @@ pub(crate) enum Backup {
     List(list::List),
     Verify(verify::Verify),
     Restore(restore::Restore),
+    Archive(archive::Archive),
     LiftFence(lift_fence::LiftFence),
     Delete(delete::Delete),
 }
@@ -57,6 +59,7 @@ pub(crate) async fn run(command: &Backup, global: &Global) -> Result<(), Failure
         Backup::List(list) => list::run(list, global).await,
         Backup::Verify(verify) => verify::run(verify, global).await,
         Backup::Restore(restore) => Box::pin(restore::run(restore, global)).await,
+        Backup::Archive(archive) => archive::run(archive, global).await,
         Backup::LiftFence(lift) => Box::pin(lift_fence::run(lift, global)).await,
         Backup::Delete(delete) => Box::pin(delete::run(delete, global)).await,
     }

@@ -1,8 +1,10 @@
 //! What `restore` and `recover` say when they have made a cluster.
 
-use holdfast_backup::{Descent, time_text};
-use holdfast_restore::{Change, Changes, Erased, Outcome, Repeated, Report};
-use holdfast_types::counted;
+use std::path::Path;
+
+use holdfast_backup::{Descent, shell_word, time_text};
+use holdfast_restore::{Change, Changes, Ending, Erased, Outcome, Repeated, Report};
+use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
 
 use super::Desk;
@@ -34,6 +36,34 @@ impl Told {
             document[name] = value.clone();
         }
     }
+}
+
+/// Whether the place had all that the old cluster has acknowledged, and what to do if not.
+pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
+    let Ending {
+        cluster_id,
+        archive,
+        is_complete,
+    } = &report.changes.ending;
+    let (until, now) = (time_text(report.changes.known_until), time_text(now));
+    let remedy = match archive {
+        Some(place) => format!(
+            "run `holdfast backup archive {} DATA_DIR` for each, and restore again",
+            shell_word(place)
+        ),
+        None => "use `holdfast recover` with one of them".to_owned(),
+    };
+    let text = match is_complete {
+        true => format!("the end is complete: cluster {cluster_id} has archived its last change, of {until}"),
+        false => format!(
+            "the end is not known to be complete: what cluster {cluster_id} acknowledged between {until} and {now} is \
+             missing, also bans and erasures. If it is lost, but directories of its nodes are left, do not start the \
+             new node: empty {}, {remedy}",
+            directory.display()
+        ),
+    };
+    let document = json!({ "complete": is_complete, "cluster_id": cluster_id, "known_until": until });
+    (document, text)
 }
 
 fn purpose(report: &Report) -> (Value, String) {
@@ -87,8 +117,8 @@ fn changes(changes: &Changes, file: &str) -> (Value, String) {
     let named = |count| {
         counted(
             count,
-            "later restriction or change of credentials",
-            "later restrictions and changes of credentials",
+            "later restriction, revocation or removal",
+            "later restrictions, revocations and removals",
         )
     };
     if lacking
@@ -109,9 +139,9 @@ fn changes(changes: &Changes, file: &str) -> (Value, String) {
         }
     }
     text += &match (count, changes.unknown.is_empty()) {
-        (0, true) => format!("no restriction or change of credentials is left out; {end}"),
+        (0, true) => format!("no restriction, revocation or removal is left out; {end}"),
         (0, false) => {
-            format!("it is not known which restrictions and changes of credentials are left out; {end}")
+            format!("it is not known which restrictions, revocations and removals are left out; {end}")
         }
         (_, true) => format!("left out: {}, see {file}; {end}", named(count)),
         (_, false) => format!("left out: {}, see {file}, and perhaps more; {end}", named(count)),

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use clap::Args;
 use holdfast_backup::{digest_text, time_text};
 use holdfast_node::Config;
-use holdfast_restore::{Asked, Origin};
+use holdfast_restore::{Asked, Origin, Surroundings as _};
 use holdfast_storage::engine::Engine;
 use serde_json::json;
 
+use super::report::ending;
 use super::{Desk, Restoring, Selected, Told, failed, open_engine_with, open_place, warn_unless};
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -34,7 +35,8 @@ use crate::terminal::progress::is_visible;
 /// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later
 /// purges, deletions, legal holds and withdrawals of consent are repeated from the ledger, which is
 /// looked for in the same place and in that of the configuration. Only --replace repeats later
-/// restrictions and revocations. The file left-out.jsonl in the data directory names them.
+/// restrictions, revocations and removals of identifiers. The file left-out.jsonl in the data
+/// directory names them.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]
@@ -100,7 +102,9 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
 
     warn_unless(report.is_proven);
     let (told, log_time) = (Told::of(&report, &desk), time_text(report.log_time));
+    let (end, first_line) = ending(&report, directory, desk.now());
     let mut document = json!({
+        "end": end,
         "backup": backup,
         "data_dir": directory,
         "old_cluster_id": old,
@@ -114,7 +118,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
     told.add_to(&mut document);
     output::result(global.output, &document, || {
         format!(
-            "restored the state of {log_time} (log entry {}, from backup {backup}) to {}\n{}\nstart the node: holdfast serve --config {}",
+            "{first_line}\nrestored the state of {log_time} (log entry {}, from backup {backup}) to {}\n{}\nstart the node: holdfast serve --config {}",
             report.position.index,
             directory.display(),
             told.text,

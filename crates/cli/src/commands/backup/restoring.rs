@@ -35,7 +35,7 @@ const SCRATCH_BYTES: u64 = 64 << 20;
 #[command(next_help_heading = "Purpose")]
 struct For {
     /// The new cluster takes the place of the old one, which then takes no more writes. Later
-    /// restrictions and revocations are repeated.
+    /// restrictions, revocations and removals of identifiers are repeated.
     #[arg(long, conflicts_with = "copy")]
     replace: bool,
     /// The new cluster is for tests. It writes nothing to the old one's place, and no later restore
@@ -69,9 +69,9 @@ pub(crate) struct Restoring {
     /// such lines.
     #[arg(long, value_name = "FILE", requires = "reason")]
     spare_file: Option<PathBuf>,
-    /// Do not repeat the deletions, restrictions, merges and changes of credentials that only this
-    /// actor has made. An account that it merged then escapes the bans and the purge of its
-    /// survivor. May be repeated.
+    /// Do not repeat the deletions, restrictions, merges and changes of credentials and identifiers
+    /// that only this actor has made. An account that it merged then escapes the bans and the purge
+    /// of its survivor. May be repeated.
     #[arg(long, value_name = "ID", value_parser = not_empty, requires = "reason")]
     spare_by_actor: Vec<String>,
     /// Do not repeat the lines of this plan that you have marked with `spare`.

@@ -10,7 +10,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
-use super::{Aside, Author, Did, SharedRealm, Trail, damaged, has_same_secret, stays, use_times};
+use super::{Aside, Author, Claim, Did, SharedRealm, Trail, damaged, has_same_secret, stays, use_times};
 use crate::restoring::log::Sink;
 
 /// What one entry has about one account. It has only the last version of each row.
@@ -63,10 +63,12 @@ impl Trail {
 
     fn store(&self, index: u64, rows: Vec<SequencedRow>) -> Result<(), EngineError> {
         let mut accounts: BTreeMap<(RealmNumber, AccountId), Touched> = BTreeMap::new();
+        let mut claims = BTreeSet::new();
         let owner = |key: &[u8]| account::decode_key(key).map(|key| (key.realm, key.id));
         for (family, key, value) in rows {
             match (family, value) {
                 (Family::Meta, value) => self.put(family, key, value.unwrap_or_default())?,
+                (Family::Claim, _) => claims.extend([key.to_vec()]),
                 (Family::Account, value) => {
                     let touched = accounts.entry(owner(&key)?).or_default();
                     (touched.key, touched.account) = (Some(key), value);
@@ -106,6 +108,7 @@ impl Trail {
             self.store_life(realm, id, touched)?;
             if !is_purged {
                 self.store_account(realm, id, touched)?;
+                self.note_identifiers(realm, id, touched, &claims)?;
                 kept.push((realm, id, touched));
             }
         }
@@ -201,6 +204,22 @@ impl Trail {
             survivor: after.merge.map(|merge| merge.survivor),
         };
         self.add_step(&realm.value, id, row, Vec::new())
+    }
+
+    fn note_identifiers(
+        &self,
+        realm: &SharedRealm,
+        id: &AccountId,
+        touched: &Touched,
+        claims: &BTreeSet<Claim>,
+    ) -> Result<(), EngineError> {
+        let changes = touched.changing("identifiers");
+        let changes = Vec::from_iter(changes.filter(|(event, _)| event.kind != ChangeKind::Created));
+        let Some(row) = touched.account.as_ref().filter(|_| !changes.is_empty()) else {
+            return Ok(());
+        };
+        let decided = changes.into_iter().filter(|(event, _)| !is_merge(event));
+        self.store_identifiers(realm, (id, row), claims, decided.map(author).collect())
     }
 
     fn store_merge(

@@ -8,6 +8,7 @@ use holdfast_storage::schema::account;
 use holdfast_types::{AccountId, Family, Millis, Realm, Restriction};
 use serde::{Deserialize, Serialize};
 
+use super::identifiers::Claim;
 use super::{Author, Start, Trail, damaged};
 
 /// What a step has changed.
@@ -26,6 +27,10 @@ pub(in crate::restoring) enum Did {
         /// Those that were recovery codes, with the times at which each code had been used.
         used: Vec<(String, Vec<Option<Millis>>)>,
         is_of_merge: bool,
+    },
+    ChangeIdentifiers {
+        removed: Vec<Claim>,
+        added: Vec<Claim>,
     },
     /// It has merged the account into this survivor.
     Merge(AccountId),
@@ -71,6 +76,15 @@ impl Step {
     /// Whether it has changed the restriction with this code.
     pub(in crate::restoring) fn is_about(&self, wanted: &str) -> bool {
         matches!(&self.did, Did::Restrict { code, .. } if code == wanted)
+    }
+
+    /// Whether it has added this identifier or removed it. `None`: neither.
+    pub(in crate::restoring) fn adds(&self, claim: &Claim) -> Option<bool> {
+        match &self.did {
+            Did::ChangeIdentifiers { added, .. } if added.contains(claim) => Some(true),
+            Did::ChangeIdentifiers { removed, .. } if removed.contains(claim) => Some(false),
+            _ => None,
+        }
     }
 
     /// The restriction with this code, if this step has set it.

@@ -1,0 +1,145 @@
+//! Whether a cluster has stopped, and its place has all that it acknowledged.
+//!
+//! ```text
+//! stops-CLUSTER/NODE   how far a stopped voter has archived; `null` once it has started again
+//! ```
+//!
+//! A write is acknowledged by a node that has applied it, and after a majority has logged it. So
+//! the place has all writes once each voter has archived what it applied, in any order. The same
+//! holds once the whole logs of half of the voters are archived, because each majority has one of
+//! them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_types::{Millis, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::{BackupError, Place};
+
+const DIRECTORY: &str = "stops-";
+
+/// What the place has of a stopped voter. The ledger has all erasures up to there, and so has the
+/// archived log if the cluster keeps one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stop {
+    /// The last entry that the node has applied.
+    pub log_index: u64,
+    /// The log clock after that entry.
+    pub log_time: Millis,
+    /// Whether its log has no later entry.
+    pub is_whole_log: bool,
+    /// The voters. During a change of members, these are the old and the new ones.
+    pub voter_sets: Vec<Vec<NodeId>>,
+}
+
+/// The stops of one cluster in one place.
+pub struct Stops {
+    place: Place,
+    directory: String,
+}
+
+impl Stops {
+    /// Those of this cluster, which may have none.
+    pub fn new(place: &Place, cluster_id: &str) -> Self {
+        Stops {
+            place: place.clone(),
+            directory: format!("{DIRECTORY}{cluster_id}"),
+        }
+    }
+
+    /// Notes that a node has stopped.
+    pub async fn note(&self, node: NodeId, stop: &Stop) -> Result<(), BackupError> {
+        self.write(node, Some(stop)).await
+    }
+
+    /// Takes a node's note back. Without a note, nothing is written.
+    pub async fn withdraw(&self, node: NodeId) -> Result<(), BackupError> {
+        match self.read(node).await? {
+            Some(_) => self.write(node, None).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Lets the nodes withdraw a note that another user has written.
+    pub async fn share(&self) -> Result<(), BackupError> {
+        self.place.store.share(&self.directory).await
+    }
+
+    /// The stop with the last entry, if the cluster can have acknowledged no later one.
+    pub(crate) async fn last(&self) -> Result<Option<Stop>, BackupError> {
+        let mut all = BTreeMap::new();
+        for name in self.place.files(&self.directory).await? {
+            if let Ok(node) = name.parse() {
+                all.extend(self.read(node).await?.map(|stop| (node, stop)));
+            }
+        }
+        Ok(last_of(&all).cloned())
+    }
+
+    /// A note that cannot be understood proves nothing, like a missing one.
+    async fn read(&self, node: NodeId) -> Result<Option<Stop>, BackupError> {
+        let name = node.to_string();
+        let found = self.place.store.read_newest(&self.directory, &name).await?;
+        Ok(found.and_then(|(text, _)| serde_json::from_slice(&text).ok().flatten()))
+    }
+
+    async fn write(&self, node: NodeId, stop: Option<&Stop>) -> Result<(), BackupError> {
+        let (name, text) = (node.to_string(), serde_json::json!(stop).to_string());
+        self.place
+            .store
+            .rewrite(&self.directory, &name, text.into())
+            .await
+    }
+}
+
+fn last_of(all: &BTreeMap<NodeId, Stop>) -> Option<&Stop> {
+    let last = all.values().max_by_key(|stop| stop.log_index)?;
+    let whole = all.iter().filter(|(_, stop)| stop.is_whole_log);
+    let whole: BTreeSet<NodeId> = whole.map(|(node, _)| *node).collect();
+    let has_ended = |voters: &Vec<NodeId>| {
+        voters.iter().all(|node| all.contains_key(node))
+            || voters.iter().filter(|node| whole.contains(node)).count() * 2 >= voters.len()
+    };
+    last.voter_sets.iter().all(has_ended).then_some(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_keeps_its_form() {
+        let stored = r#"{"log_index":7,"log_time":9,"is_whole_log":true,"voter_sets":[[1,2,3]]}"#;
+        let stop: Stop = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&stop).unwrap(), stored);
+    }
+
+    #[test]
+    fn an_end_needs_all_voters_or_the_whole_logs_of_half() {
+        let end = |sets: &[&[NodeId]], stopped: &[(NodeId, u64, bool)]| {
+            let stop = |&(node, log_index, is_whole_log): &(NodeId, u64, bool)| {
+                let stop = Stop {
+                    log_index,
+                    log_time: Millis(0),
+                    is_whole_log,
+                    voter_sets: sets.iter().map(|set| set.to_vec()).collect(),
+                };
+                (node, stop)
+            };
+            last_of(&stopped.iter().map(stop).collect()).map(|stop| stop.log_index)
+        };
+        let three: &[&[NodeId]] = &[&[1, 2, 3]];
+        assert_eq!(end(three, &[]), None);
+        assert_eq!(
+            end(three, &[(1, 5, false), (2, 9, false), (3, 7, false)]),
+            Some(9)
+        );
+        assert_eq!(end(three, &[(1, 5, true), (2, 9, false)]), None);
+        assert_eq!(end(three, &[(1, 5, true), (2, 9, true)]), Some(9));
+        assert_eq!(end(three, &[(1, 5, true), (4, 9, true)]), None, "4 has no vote");
+        assert_eq!(
+            end(&[&[1, 2, 3], &[1, 4, 5]], &[(1, 5, true), (2, 9, true)]),
+            None
+        );
+    }
+}

@@ -1,0 +1,73 @@
+//! `holdfast backup archive`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_backup::time_text;
+use holdfast_restore::archive_rest;
+use serde_json::json;
+
+use super::scratch::Scratch;
+use super::{failed, open_engine, open_place, read_keys, with_advice};
+use crate::commands::recover::{open_survivor, require_data_dir, require_stopped};
+use crate::serve::data_dir;
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// Archive the last changes of a cluster that did not stop in order.
+///
+/// The command reads them from the data directory of a stopped node. Run it for each directory that
+/// is left, until it says that the end is complete. Then restore, and never start the old cluster
+/// again.
+#[derive(Debug, Args)]
+pub(crate) struct Archive {
+    /// Folder or bucket in the node's `[backup]`.
+    #[arg(value_name = "PLACE")]
+    place: String,
+    /// Data directory of the node.
+    #[arg(value_name = "DATA_DIR")]
+    from: PathBuf,
+    /// File with the key of the cluster's backups. May be repeated, if the key was changed.
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
+    key_file: Vec<PathBuf>,
+}
+
+/// Runs the command.
+pub(super) async fn run(archive: &Archive, global: &Global) -> Result<(), Failure> {
+    require_data_dir(&archive.from)?;
+    let ended = Box::pin(store(archive, global)).await;
+    // Reading the directory creates files there.
+    ended.and(data_dir::give_to_owner(&archive.from))
+}
+
+async fn store(archive: &Archive, global: &Global) -> Result<(), Failure> {
+    let (place, keys) = (open_place(&archive.place)?, read_keys(&archive.key_file, false)?);
+    let (engine, survivor) = open_survivor(&archive.from).await?;
+    require_stopped(&survivor).await?;
+    // On the same disk, the copy only links the tables.
+    let scratch = Scratch::new(&archive.from).map_err(|error| Failure::io(archive.from.display(), &error))?;
+    let copied = engine.checkpoint(&scratch.data()).await;
+    copied.map_err(|error| with_advice(Failure::new(Exit::Conflict, error.to_string())))?;
+    let copy = open_engine(&scratch.data()).await?;
+    let archived = Box::pin(archive_rest(&place, &survivor, copy, &keys)).await;
+    let (is_complete, log_time) = (archived.map_err(failed)?, time_text(survivor.log_time));
+    let document = json!({
+        "cluster_id": survivor.cluster_id.to_string(),
+        "node_id": survivor.node_id,
+        "log_index": survivor.last_log.index,
+        "log_time": log_time,
+        "complete": is_complete,
+    });
+    output::result(global.output, &document, || {
+        let end = match is_complete {
+            true => "the end is complete",
+            false => "other nodes may have later changes, so repeat this for their directories",
+        };
+        format!(
+            "the place has all that node {} had, until {log_time}; {end}",
+            survivor.node_id
+        )
+    })
+    .map_err(|failure| failure.after("the log is archived"))
+}
