@@ -210,7 +210,7 @@ async fn a_token_needs_the_required_claims_and_an_expired_one_is_audited_by_name
     let channel = world.without_certificate(1);
     let token = |claim: &str, value: Value| {
         let mut claims =
-            json!({ "aud": "desk", "oid": "7", "hd": "shop.example", "groups": ["all", "desk"] });
+            json!({ "aud": "desk", "oid": "7.example", "hd": "shop.example", "groups": ["all", "desk"] });
         claims[claim] = value;
         issuer.token(claims)
     };
@@ -233,7 +233,7 @@ async fn a_token_needs_the_required_claims_and_an_expired_one_is_audited_by_name
     eventually("the audit log names the holder", || async {
         let log = world.audit_log().await;
         log.iter()
-            .any(|record| record.error == "TOKEN_EXPIRED" && record.caller == "token:staff:7")
+            .any(|record| record.error == "TOKEN_EXPIRED" && record.caller == "token:staff:7.example")
     })
     .await;
 
