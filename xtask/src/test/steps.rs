@@ -97,7 +97,7 @@ pub(crate) fn help() -> String {
             All => "all",
             ByName => "by name",
         };
-        format!("  {:<16}{runs:<12}{}\n", step.name, step.what)
+        format!("  {:<18}{runs:<12}{}\n", step.name, step.what)
     };
     format!(
         "\nThe steps of `test`, and the runs that have them:\n\n{}",

@@ -64,7 +64,10 @@ pub(super) const AREAS: &[(&str, Group, &[&str])] = &[
     ("many", Accounts, &["a_support_desk_finds_and_patches_many_accounts"]),
     ("memory", Failures, &["stalled_heads"]),
     ("monitoring", Operations, &["the_log_level_changes_while_the_node_runs"]),
-    ("moving", Moves, &["the_rehearsal_of_the_page_works"]),
+    ("moving", Moves, &[
+        "the_rehearsal_of_the_page_works",
+        "unqueued::a_generated_id_must_be_one_that_triggers_see",
+    ]),
     ("openapi", Libraries, &["real_answers_fit_the_description_of_the_api"]),
     ("overload", Failures, &["goodput_and_memory_hold_at_twice_the_saturating_load"]),
     ("package", Operations, &["the_configuration_in_the_package_is_valid_once_it_is_filled_in"]),
