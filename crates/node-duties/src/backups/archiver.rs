@@ -43,7 +43,7 @@ pub async fn archive_log(backups: Arc<Backups>) {
     }
 }
 
-/// Archives all that a stopping node has applied, at once and whoever's turn it is.
+/// Archives all that a stopping node has applied. It waits for no turn, and has no rate limit.
 pub(crate) async fn finish_log(backups: &Backups, place: &Place) -> Result<(), Problem> {
     let Some(section) = &backups.node.config.backup else {
         return Ok(());
