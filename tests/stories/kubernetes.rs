@@ -281,6 +281,28 @@ fn a_rollout_must_be_asked_for_and_may_delete_only_its_own_pods() {
 }
 
 #[test]
+fn a_rollout_has_a_deadline_that_outlasts_its_steps() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("a_rollout_has_a_deadline_that_outlasts_its_steps", &why),
+    };
+    // This region has four pods.
+    for (set, seconds) in [
+        ("rollout.wait=null", 6 * 900),
+        ("rollout.wait=45s", 6 * 345),
+        ("rollout.wait=2h", 6 * 7500),
+        ("rollout.wait=999999h", i32::MAX),
+        ("regions.eu.groups.spare.count=3", 8 * 900),
+    ] {
+        for verb in ["template", "template --is-upgrade"] {
+            let objects = helm.render(verb, &format!("rollout.enabled=true,{set}"));
+            let job = named(&objects, "Job", "holdfast-rollout");
+            assert_eq!(job["spec"]["activeDeadlineSeconds"], seconds, "{verb} {set}");
+        }
+    }
+}
+
+#[test]
 fn flux_and_argo_cd_get_each_object_once() {
     let helm = match Helm::new(&["kustomize"]) {
         Ok(helm) => helm,

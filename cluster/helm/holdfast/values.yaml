@@ -10,10 +10,10 @@ init: true
 
 # A job that replaces outdated pods one at a time, and removes the members whose pods an upgrade or
 # a rollback takes away. Helm waits for it, so give Helm a --timeout for all pods together.
-# It needs Helm 3.19 or later.
 rollout:
   enabled: false
-  # How long the job waits for each step, such as the return of a pod.
+  # How long the job waits for each step, such as the return of a pod. Kubernetes ends the job
+  # after (wait + 5m) * (pods of this release + 2), even if Helm has left it running.
   wait: 10m
 
 # Stops all nodes, and keeps their volumes. `restore`, `recover` and `load` keep them stopped, too.

@@ -1,7 +1,8 @@
 {{- /*
 Runs `holdfast cluster roll-out` twice: before Helm changes anything, to remove the members whose
 pods will go, and afterwards, to replace pods. Its rights are hooks too, and so exist only while
-Helm waits.
+Helm waits. But a Helm that is killed leaves them, and so does a time-out before Helm 3.19. The job
+therefore has a deadline of its own.
 
 Both runs are the same Job. Each thus ends the one before it, and no name occurs twice, which
 kustomize and Argo CD cannot handle. A ConfigMap that exists only during the first run gives that
@@ -10,13 +11,22 @@ run the option --prepare.
 {{- $layout := include "holdfast.layout" . | fromJson }}
 {{- if $layout.rollsOut }}
 {{- $name := printf "%s-rollout" .Release.Name }}
-{{- $args := list "cluster" "roll-out" "--release" .Release.Name "--job" "$(JOB_UID)" "--expect-cluster" .Values.clusterId "--wait" (.Values.rollout.wait | default "10m") }}
+{{- $wait := .Values.rollout.wait | default "10m" }}
+{{- $args := list "cluster" "roll-out" "--release" .Release.Name "--job" "$(JOB_UID)" "--expect-cluster" .Values.clusterId "--wait" $wait }}
 {{- $pods := list }}
 {{- range $layout.nodes }}
   {{- $pod := splitList "." .host | first }}
   {{- $args = append $args (printf "--%s=%s" (ternary "voters" "others" (eq .role "voter")) $pod) }}
   {{- if eq .region $layout.region }}{{ $pods = append $pods $pod }}{{ end }}
 {{- end }}
+{{- /*
+A chart cannot see Helm's --timeout, so the deadline must outlast a rollout that makes progress.
+That has a step for each pod, one for the job's start, and one for the last pod's return. A step
+waits, and then gets five minutes for its calls. Removals are quick, and need no steps of their own.
+The upper limit keeps a huge wait from overflowing in Kubernetes.
+*/}}
+{{- $waitSeconds := mul (regexFind "[0-9]+" $wait) (get (dict "s" 1 "m" 60 "h" 3600) (trunc -1 $wait)) }}
+{{- $deadlineSeconds := mul (add (len $pods) 2) (add $waitSeconds 300) | min 2147483647 }}
 {{- $hooks := "post-upgrade,post-rollback" }}
 {{- /* Otherwise the founding waits for another region, or for a command. */}}
 {{- if and .Values.init (eq (len .Values.regions) 1) }}{{ $hooks = printf "post-install,%s" $hooks }}{{ end }}
@@ -25,9 +35,6 @@ run the option --prepare.
 {{- $job := dict "args" $args "account" $name "env" (list (dict "name" "JOB_UID" "valueFrom" $uid)) }}
 {{- /* Argo CD gets no first run, because it would make one before the first installation, too. */}}
 {{- if include "holdfast.helmRunsHooks" . }}
-{{- if semverCompare "< 3.19.0-0" .Capabilities.HelmVersion.Version }}
-  {{- fail (printf "rollout.enabled needs Helm 3.19 or later: with %s, the job would go on removing members after a time-out" .Capabilities.HelmVersion.Version) }}
-{{- end }}
 {{- $hooks = printf "pre-upgrade,pre-rollback,%s" $hooks }}
 {{- /* No group has a dot in its name. */}}
 {{- $preparing := printf "%s.preparing" .Release.Name }}
@@ -84,6 +91,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
     helm.sh/hook-output-log-policy: hook-failed
 spec:
+  activeDeadlineSeconds: {{ $deadlineSeconds }}
   ttlSecondsAfterFinished: 86400
   {{- include "holdfast.job" (list . $layout $job) | nindent 2 }}
 {{- end }}
