@@ -241,6 +241,49 @@ async fn a_recovery_repeats_what_was_archived_only_after_the_replacement() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_clusters_that_have_both_served_become_one_with_the_bans_of_both() {
+    for survivor_is_older in [false, true] {
+        let site = Site::new();
+        let mut old = site.production("place", &["ann", "bob", "cy", "dee"]).await;
+        site.ok(&old, "account restrict dee early").await;
+        site.archived(&old, "place").await;
+        let mut new = site.lay_out("place");
+        site.ok(&new, "backup restore place --config new.toml").await;
+        start(&mut new).await;
+        let (kept, other) = match survivor_is_older {
+            true => (&mut old, &mut new),
+            false => (&mut new, &mut old),
+        };
+        site.ok(
+            other,
+            "account restrict ann fraud\naccount purge bob --reason asked",
+        )
+        .await;
+        site.revoke(other, "cy", "cy").await;
+        site.ok(kept, "account restrict ann spam\naccount unrestrict dee early")
+            .await;
+        for cluster in [&mut *kept, &mut *other] {
+            site.archived(cluster, "place").await;
+            assert!(cluster.terminate(1, STOP_LIMIT).success());
+        }
+
+        let mut last = site.lay_out("place");
+        let options = format!("--config new.toml --replace --erasures-of {}", other.cluster_id);
+        site.ok(
+            &last,
+            &format!("recover {} {options}", kept.data_dir(1).display()),
+        )
+        .await;
+        start(&mut last).await;
+        assert_eq!(
+            site.fates(&last, &["ann", "bob", "cy", "dee"]).await,
+            ["suspended fraud spam", "gone", "active -", "active"],
+            "{survivor_is_older}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hint_for_a_replacement_without_a_backup_spares_and_repeats_the_same() {
     let site = Site::new();
     let mut old = site.production("place", &["ann", "bob"]).await;

@@ -1,6 +1,8 @@
 //! The later restrictions and changes of credentials, from the log of the state's cluster and those
 //! of its successors.
 
+mod relatives;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use holdfast_storage::schema::ledger;
 use holdfast_types::{Millis, counted};
 
 use super::log::Log;
-use super::trail::{Start, Trail, open_end};
+use super::trail::{Start, Trail};
 use super::{Asked, Changes, Ending, Outcome, Surroundings, findings};
 use crate::erasing::Erasing;
 
@@ -25,6 +27,8 @@ pub(super) struct Reading<'a> {
     since: Millis,
     /// That of the state's cluster is the first.
     logs: Vec<Log<'a>>,
+    /// The logs of the other clusters that count. Only [`Reading::finish`] finds them.
+    relatives: Vec<Log<'a>>,
     /// See [`Trail::starts`].
     starts: Vec<Option<Start>>,
     /// `None`: no later entry is archived.
@@ -60,6 +64,7 @@ impl<'a> Reading<'a> {
             view,
             since,
             logs,
+            relatives: Vec::new(),
             starts,
             trail: None,
             unknown: Vec::new(),
@@ -274,7 +279,8 @@ impl<'a> Reading<'a> {
             }
         }
         let answers = kin.lineage.answers(&ledger::stages(&*self.view)?.value);
-        let is_read = |id: &String| self.logs.iter().any(|log| log.cluster_id() == id);
+        let logs = || self.logs.iter().chain(&self.relatives);
+        let is_read = |id: &String| logs().any(|log| log.cluster_id() == id);
         others.retain(|id, _| !is_read(id) && answers.get(id) != Some(&false));
         Ok(others)
     }
@@ -287,58 +293,16 @@ impl<'a> Reading<'a> {
         erasing: Option<&Erasing<'_>>,
         around: &mut dyn Surroundings,
     ) -> Result<Changes, BackupError> {
+        let has_news = Box::pin(self.find_relatives()).await?;
         let mut changes = self.limits().await?;
         Box::pin(self.compare(state, erasing, &mut changes, around)).await?;
-        let late = Box::pin(self.late_entries()).await?;
-        let counted = self.asked.order.relatives.iter().filter(|(_, counts)| **counts);
-        for (id, _) in counted {
-            let is_read = self.logs.iter().chain(&late).any(|log| log.cluster_id() == id);
-            if !is_read && !self.others().await?.contains_key(id) {
-                changes.unknown.push(format!(
-                    "cluster {id} has gone on serving; its changes are not listed"
-                ));
-            }
-        }
         if erasing.is_some() {
-            let is_known = changes.unknown.is_empty() && late.is_none();
+            let is_known = changes.unknown.is_empty() && !has_news;
             Box::pin(self.store_start(state.view(), is_known, &changes.ending, around)).await?;
         }
-        if let Some(log) = late {
-            // They are older than the state, so they must not replace the rows of the trail.
-            (self.trail, self.logs, self.starts) = (None, vec![log], Vec::new());
-            Box::pin(self.go_on(around)).await?;
-            Box::pin(self.compare(state, erasing, &mut changes, around)).await?;
-            let of = |flaw| format!("cluster {}: {flaw}", self.logs[0].cluster_id());
-            changes.unknown.extend(self.logs[0].flaws.iter().map(of));
-        }
+        Box::pin(self.read_relatives(state, erasing, &mut changes, around)).await?;
         around.found_all(&changes)?;
         Ok(changes)
-    }
-
-    /// The entries that the predecessor of the state's cluster has archived after it was replaced,
-    /// as from a disk that was found later.
-    async fn late_entries(&self) -> Result<Option<Log<'a>>, BackupError> {
-        let (kin, id) = (&self.asked.kin, self.asked.origin.cluster_id());
-        let Some(descent) = self.asked.generations.descent(id) else {
-            return Ok(None);
-        };
-        for place in &kin.places {
-            let start = holdfast_backup::Start::new(place, id);
-            let Some(first) = start.files().await?.and_then(|files| files.into_iter().next()) else {
-                continue;
-            };
-            let entry = match start.read(first, &kin.keys).await {
-                Ok(entries) => entries.into_iter().next(),
-                Err(error) if error.is_outage() => return Err(error),
-                // The report then says that the changes of that cluster are not listed.
-                Err(_) => None,
-            };
-            if let Some((cluster_id, index)) = entry.map(|json| open_end(&json)).transpose()?.flatten() {
-                let late = || Log::late(kin, cluster_id.clone(), index, descent.log_time);
-                return Ok(late().find().await?.then(late));
-            }
-        }
-        Ok(None)
     }
 
     /// Counts and reports the findings of the trail.

@@ -85,8 +85,8 @@ impl<'k> Log<'k> {
         }
     }
 
-    /// What a replaced cluster has archived after the entry `index`, which its successor never saw.
-    pub(super) fn late(kin: &'k Kin, cluster_id: String, index: u64, fork: Millis) -> Self {
+    /// What another cluster with the same people has archived after the entry `index`.
+    pub(super) fn of_relative(kin: &'k Kin, cluster_id: String, index: u64, fork: Millis) -> Self {
         // The term of that entry is not known.
         let last = LogPosition {
             term: u64::MAX,
@@ -120,6 +120,7 @@ impl<'k> Log<'k> {
 
     /// Lists the files that were not read yet. Returns whether there are any.
     pub(super) async fn find(&mut self) -> Result<bool, BackupError> {
+        self.files.clear();
         for (number, place) in self.kin.places.iter().enumerate() {
             let files = LogArchive::new(place, &self.cluster_id).files().await;
             for file in self.unless_lost(files)?.unwrap_or_default() {

@@ -37,7 +37,6 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::identifiers::{Claim, claim_of};
-pub(super) use self::start::open_end;
 pub(super) use self::steps::{Did, Step};
 use super::Scratch;
 

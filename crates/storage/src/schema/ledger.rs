@@ -22,7 +22,7 @@ use super::cursor::Cursor;
 use super::{Damaged, Record, SHARD, account_ids, array, bytes, message, realm_key, row};
 use crate::engine::{EngineError, View};
 use crate::proto::{self, ErasureKind, ErasureNumber};
-pub use crate::proto::{Order, Stages};
+pub use crate::proto::{LogMark, Order, Stages};
 
 const KIND: RowKind = RowKind::Erasure;
 const FAMILY: Family = KIND.family();

@@ -42,14 +42,6 @@ pub(in crate::restoring) type OpenEnd = (String, u64);
 /// What an account began with, by the numbers of the logs, in order.
 type Beginnings = Vec<(usize, Vec<Restriction>)>;
 
-/// The open end in an entry, if it is one.
-pub(in crate::restoring) fn open_end(json: &[u8]) -> Result<Option<OpenEnd>, EngineError> {
-    Ok(match serde_json::from_slice(json).map_err(damaged)? {
-        Entry::OpenEnd { open_end } => Some(open_end),
-        Entry::Account { .. } => None,
-    })
-}
-
 impl Trail {
     fn beginnings(&self, key: &[u8]) -> Result<Beginnings, EngineError> {
         let stored = self.view().get(Family::Audit, key)?;

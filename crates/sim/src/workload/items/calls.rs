@@ -25,7 +25,8 @@ pub(super) const BRIEF_MS: u64 = 2_500;
 /// The case of every legal hold.
 const CASE: &str = "case 1";
 /// The refusals that no retry changes. The judge accepts none of the last four for items.
-const FINAL: [&str; 16] = [
+const FINAL: [&str; 17] = [
+    "REQUEST_ID_EXPIRED",
     "ITEM_VALUE_MISMATCH",
     "ITEM_KEY_UNAVAILABLE",
     "COUNTER_OUT_OF_BOUNDS",
