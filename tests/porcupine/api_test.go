@@ -54,6 +54,8 @@ type response struct {
 		Role string
 		Term int64 `json:",string"`
 	}
+	SessionStamp string
+	Credentials  []struct{ CredentialID, Etag string }
 }
 
 type errorMessage struct {

@@ -65,6 +65,7 @@ func startCluster(t *testing.T) *cluster {
 	c.command("collection", "set", plainCollection)
 	c.command("collection", "set", realmCollection, "--owner", "realm", "--default-ttl", "1h")
 	c.command("collection", "set", keyedCollection, "--unique-keys", "true")
+	c.command("collection", "set", sessionCollection, "--sessions", "--default-ttl", "1h")
 	return c
 }
 
@@ -157,14 +158,20 @@ func (c *cluster) leader() (leader int, term int64) {
 
 // prepare makes a change that belongs to no history.
 func (c *cluster) prepare(method string, request fields) {
-	request = request.withRequestID()
+	c.mustCall(method, request.withRequestID())
+}
+
+// mustCall repeats a call until it succeeds. No history records it.
+func (c *cluster) mustCall(method string, request fields) response {
+	var got result
 	c.await(method, func() bool {
-		got := call(c.nodes[rand.IntN(nodeCount)].client, method, request, patience)
+		got = call(c.nodes[rand.IntN(nodeCount)].client, method, request, patience)
 		if got.outcome == refused {
 			c.t.Fatalf("%s: %s", method, got.reason)
 		}
 		return got.outcome == succeeded
 	})
+	return got.response
 }
 
 func (c *cluster) await(what string, holds func() bool) {

@@ -14,9 +14,11 @@ func TestAStaleReadIsRejected(t *testing.T) {
 	histories := newHistories(c, "stale")
 	leader, _ := c.leader()
 	behind, other := (leader+1)%nodeCount, (leader+2)%nodeCount
-	old := map[*history]string{}
+	// An object can have several reads, and only the answers of the same one can be compared.
+	reads, old := map[*history]operation{}, map[*history]string{}
 	for _, h := range histories {
-		old[h] = h.mustRead(behind, h.object.read())
+		reads[h] = h.object.read()
+		old[h] = h.mustRead(behind, reads[h])
 	}
 	c.kill(behind)
 	for _, h := range histories {
@@ -25,7 +27,9 @@ func TestAStaleReadIsRejected(t *testing.T) {
 		w := writer{history: h, client: nodeCount, node: leader}
 		c.await("a change of "+h.id, func() bool {
 			w.change()
-			return h.mustRead(leader, h.object.read()) != old[h]
+			// The next change may need what another read returns, such as a stamp.
+			h.mustRead(leader, h.object.read())
+			return h.mustRead(leader, reads[h]) != old[h]
 		})
 		h.expect(porcupine.Ok)
 	}
@@ -33,7 +37,7 @@ func TestAStaleReadIsRejected(t *testing.T) {
 	c.kill(other)
 	c.start(behind)
 	for _, h := range histories {
-		op := h.object.read()
+		op := reads[h]
 		op.request["consistency"] = fields{"stale": fields{}}
 		if answer := h.mustRead(behind, op); answer != old[h] {
 			t.Errorf("%s: the stale answer is %q instead of %q", h.id, answer, old[h])
@@ -97,4 +101,42 @@ func TestAKeyWithTwoOwnersIsRejected(t *testing.T) {
 	expectOf(t, porcupine.Ok, "one after the other", first, step{k.take(), "1 of ada"}, second)
 	expectOf(t, porcupine.Illegal, "both", first, second)
 	expectOf(t, porcupine.Illegal, "the wrong one", first, step{k.read(), "1 of bob"})
+}
+
+func TestASessionThatOutlivesItsEndIsRejected(t *testing.T) {
+	var p person
+	var seen loginRecord
+	begun, gone := step{p.begin(seen, 0, 1), done}, step{p.lookUp(0), "ITEM_NOT_FOUND"}
+	for _, op := range []operation{p.endSessions(), p.ban(2), p.newPassword(seen, 2)} {
+		end := step{op, done}
+		expectOf(t, porcupine.Ok, op.title, begun, end, gone)
+		for _, after := range []step{
+			{p.lookUp(0), "1 at revision 0"},
+			{p.lookUp(0), "1 at revision 1"},
+			{p.logIn(seen, 0, 3), done},
+			{p.putWithoutStamp(0, 3), done},
+			{p.extend(0, 3), done},
+			{p.rotate(0, 3), done},
+		} {
+			expectOf(t, porcupine.Illegal, op.title+", then "+after.op.title, begun, end, after)
+		}
+	}
+	ban, lift := step{p.ban(2), done}, step{p.lift(), done}
+	expectOf(t, porcupine.Illegal, "back after a ban", begun, ban, lift, step{p.lookUp(0), "1 at revision 2"})
+	expectOf(t, porcupine.Illegal, "a stamp from before a ban", ban, lift, begun)
+	expectOf(t, porcupine.Ok, "a later stamp", ban, lift, step{p.begin(loginRecord{revision: 2}, 0, 1), done})
+	expectOf(t, porcupine.Illegal, "rotated twice", begun, step{p.rotate(0, 2), done}, step{p.rotate(0, 3), done})
+}
+
+func TestASessionThatEndsWithoutACauseIsRejected(t *testing.T) {
+	var p person
+	var seen loginRecord
+	first, second := step{p.begin(seen, 0, 1), done}, step{p.begin(seen, 1, 2), done}
+	gone, outdated := step{p.lookUp(0), "ITEM_NOT_FOUND"}, step{p.begin(seen, 0, 4), "SESSION_STAMP_OUTDATED"}
+	for _, op := range []operation{p.rehash(seen, 3), p.logOut(1)} {
+		change := step{op, done}
+		expectOf(t, porcupine.Ok, op.title, first, second, change, step{p.extend(0, 4), done}, second)
+		expectOf(t, porcupine.Illegal, op.title+" ends it", first, second, change, gone)
+		expectOf(t, porcupine.Illegal, op.title+" changes the stamp", first, second, change, outdated)
+	}
 }

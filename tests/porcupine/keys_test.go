@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 )
 
-const keyedCollection = "sessions"
+const keyedCollection = "cookies"
 
 // uniqueKey is a key that two accounts compete for. Its state is {value, owner}.
 type uniqueKey struct {

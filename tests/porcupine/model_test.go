@@ -14,7 +14,7 @@ import (
 )
 
 // state is what the model knows of one object. Each workload says what the numbers mean.
-type state [3]int64
+type state [6]int64
 
 // operation is a request, and what a store without replicas or concurrency would do with it.
 type operation struct {
@@ -51,6 +51,7 @@ var workloads = []workload{
 	{"account", newAccount, []string{"ETAG_MISMATCH"}},
 	{"key", newUniqueKey, []string{"ITEM_KEY_UNAVAILABLE", "ITEM_NOT_FOUND"}},
 	{"transfer", newBank, []string{"COUNTER_OUT_OF_BOUNDS"}},
+	{"session", newPerson, []string{"SESSION_STAMP_OUTDATED", "SESSION_STAMP_MISSING", "STATE_FORBIDS"}},
 }
 
 const (

@@ -12,7 +12,7 @@ import (
 const overdraft = 1000
 
 // bank is three accounts that pay each other. Its state is their balances.
-type bank [len(state{})]string
+type bank [3]string
 
 func newBank(c *cluster, id string) object {
 	var b bank
@@ -30,9 +30,9 @@ func (b bank) read() operation {
 	}
 	return operation{
 		title: "get all", method: "ItemService/BatchGetItems", request: fields{"parent": realm, "names": names},
-		model: func(s state) (state, string) { return s, fmt.Sprint(s) },
+		model: func(s state) (state, string) { return s, fmt.Sprint(s[:len(b)]) },
 		answer: func(r response) string {
-			var balances state
+			var balances [len(b)]int64
 			for _, found := range r.Items {
 				balances[slices.Index(names, found.Name)] = found.Value
 			}
