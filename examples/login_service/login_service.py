@@ -25,6 +25,7 @@ ADDRESS, ORIGIN = sys.argv[1], sys.argv[-1]
 REALM, EMAIL, ACTIVE = "realms/default", "IDENTIFIER_KIND_EMAIL", "ACCOUNT_STATE_ACTIVE"
 # Why Holdfast refuses a login whose comparison has succeeded.
 STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH", "STATE_FORBIDS")
+STALE_STAMP = "SESSION_STAMP_OUTDATED"
 # Why it refuses a token or a challenge.
 GONE = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS")
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
@@ -60,9 +61,8 @@ def find_login(*kinds: str, **query: str) -> Json:
     return record
 
 
-def may_log_in(record: Json) -> bool:
-    attributes = record.get("account", {}).get("attributes", {})
-    return record["state"] == ACTIVE and ACTIONS not in attributes
+def has_actions(answer: Json) -> bool:
+    return ACTIONS in answer.get("account", {}).get("attributes", {})
 
 
 def finish_actions(name: str, *done: str) -> None:
@@ -117,44 +117,25 @@ def use_up(account: str, collection: str, secret: str) -> None:
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
 
-def token_at(secret: str, password_hash: str) -> Json:
-    """A refresh token's key depends on the password's hash, so a reset ends the token."""
-    return {"collection": "refresh_tokens", "key": key(secret + key(password_hash))}
+def session(token: str) -> Json:
+    """Names the session of a refresh token. Holdfast ends it at a ban or a reset."""
+    return {"collection": "refresh_tokens", "key": key(token)}
 
 
-def session(account: str, secret: str) -> Json:
-    token = f"{secret}.{account.rpartition('/')[2]}"
-    return {"account": account, "refresh_token": token}
-
-
-def renew(account: str, old: Json, password_hash: str) -> str:
-    """Replaces a refresh token, and returns the new one's secret."""
-    secret = secrets.token_urlsafe(32)
-    # With two changes, a logout between them would miss the session.
-    conditions = [old | {"exists": True}]
-    writes = [token_at(secret, password_hash) | {"json": "{}"}, old | {"delete": True}]
-    change("ItemService/Transact", name=account, conditions=conditions, writes=writes)
-    return secret
-
-
-def end_sessions(account: str) -> None:
-    change("ItemService/DeleteCollection", name=f"{account}/collections/refresh_tokens")
-
-
-def admit(record: Json, method: str, used: Json | None) -> str:
-    """Records a login with its refresh token, and returns the token's secret.
+def admit(record: Json, method: str, used: Json | None) -> Json:
+    """Records a login with its session, and returns the account and the refresh token.
 
     It raises unless the login succeeds. All failures get the same answer.
     """
-    if may_log_in(record):
+    if record["state"] == ACTIVE and not has_actions(record):
         login = {"name": record["name"], "method": method}
-        with unless(*STALE):
+        with unless(*STALE, STALE_STAMP):
             if used:
-                secret = secrets.token_urlsafe(32)
-                token = token_at(secret, hash_in(record)) | {"json": "{}"}
-                success = {"result": "LOGIN_RESULT_SUCCESS", "session": token, **used}
+                token, stamp = secrets.token_urlsafe(32), record["sessionStamp"]
+                new = session(token) | {"json": "{}", "sessionStamp": stamp}
+                success = {"result": "LOGIN_RESULT_SUCCESS", "session": new, **used}
                 change("CredentialService/CompleteLogin", **login, **success)
-                return secret
+                return {"account": record["name"], "refresh_token": token}
         change("CredentialService/RecordLogin", result="LOGIN_RESULT_FAILURE", **login)
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
@@ -212,7 +193,6 @@ class LoginService(BaseHTTPRequestHandler):
         account = f"{REALM}/accounts/{account_id}"
         new = {"hash": comparison.hash_password(password)}
         redeem(account, code, "RETURN", "SET_PASSWORD", passwordHash=new)
-        end_sessions(account)
         finish_actions(account, "UPDATE_PASSWORD", "VERIFY_EMAIL")
         listed = call("CredentialService/ListCredentials", name=account)["credentials"]
         [stored] = [one for one in listed if "passwordHash" in one]
@@ -229,38 +209,34 @@ class LoginService(BaseHTTPRequestHandler):
             factor = comparison.check_code(code, factors)
             used = used | factor if factor else None
         if stored.startswith(comparison.SCRYPT):
-            secret = admit(record, "password", used)
-            return session(record["name"], secret)
+            return admit(record, "password", used)
         # The hash is outdated or missing. A new one is computed even for a failure, because
         # a quick answer would reveal who has no account.
-        new_hash = comparison.hash_password(password)
-        # The login comes first, because a new hash resets the failures and ends the codes.
-        secret, current = admit(record, "password", used), stored
+        new = {"passwordHash": {"hash": comparison.hash_password(password)}}
+        answer = admit(record, "password", used)
         with suppress(CallError):  # The next login tries again.
-            new = {"passwordHash": {"hash": new_hash}}
-            old = password_in(record)
-            replacement = comparison.use(old, name=record["name"], credential=new)
-            change("CredentialService/ReplaceCredential", **replacement)
-            current = new_hash
-        if current != stored:  # The new hash has ended the token.
-            secret = renew(record["name"], token_at(secret, stored), current)
-        return session(record["name"], secret)
+            old = comparison.use(password_in(record), name=record["name"])
+            rpc = "CredentialService/ReplaceCredential"
+            change(rpc, credential=new, samePassword=True, **old)
+        return answer
 
     def post_refresh(self, refresh_token: str) -> Json:
         """Exchanges a refresh token for a new one."""
-        secret, _, account_id = refresh_token.partition(".")
-        account = f"{REALM}/accounts/{account_id}"
-        with unless(*GONE, "INVALID_FIELD"):
-            record = find_login("PASSWORD_HASH", name=account)
-            if may_log_in(record):
-                stored = hash_in(record)
-                new = renew(account, token_at(secret, stored), stored)
-                return session(account, new)
+        old, token = session(refresh_token), secrets.token_urlsafe(32)
+        with unless(*GONE):
+            rpc = "ItemService/LookupItem"
+            found = call(rpc, parent=REALM, readMask=ACTIONS_MASK, **old)
+            if not has_actions(found):
+                account = f"{REALM}/accounts/{found['accountId']}"
+                # The new session needs no stamp, because the same change takes a live one.
+                writes = [old | {"take": True}, session(token) | {"json": "{}"}]
+                change("ItemService/Transact", name=account, writes=writes)
+                return {"account": account, "refresh_token": token}
         raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
     def post_log_out(self, account: str) -> Json:
         """Ends all sessions of an account."""
-        end_sessions(account)
+        change("LifecycleService/EndSessions", name=account)
         return {}
 
     def post_challenge(self, account: str = "") -> Json:
@@ -302,8 +278,7 @@ class LoginService(BaseHTTPRequestHandler):
         if used and used["passkey"]["credentialId"] in factors:
             matched = check_password(record, password)
             used = used | matched if matched else None
-        secret = admit(record, "passkey", used)
-        return session(record["name"], secret)
+        return admit(record, "passkey", used)
 
     def post_new_email(self, account: str, old: str, new: str, code: str = "") -> Json:
         """Returns a code to mail to the new address. With the code, changes the address."""

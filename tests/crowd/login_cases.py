@@ -281,11 +281,32 @@ class Sessions(unittest.TestCase):
         change("LifecycleService/AddRestriction", name=self.account, code="fraud")
         post("refresh", FAILED, refresh_token=self.token)
 
-    def test_a_token_is_only_for_its_account(self) -> None:
-        secret, other = self.token.partition(".")[0], person()[0].rpartition("/")[2]
-        post("refresh", FAILED, refresh_token=f"{secret}.{other}")
-        post("refresh", FAILED, refresh_token=secret)
+    def test_a_lifted_ban_brings_no_token_back(self) -> None:
+        for rpc in ("AddRestriction", "RemoveRestriction"):
+            change(f"LifecycleService/{rpc}", name=self.account, code="fraud")
+        post("refresh", FAILED, refresh_token=self.token)
+
+    def test_a_lockout_stops_only_new_logins(self) -> None:
+        rpc = "LifecycleService/AddRestriction"
+        change(rpc, name=self.account, code="login_failures")
+        log_in(self.email, FAILED)
         post("refresh", refresh_token=self.token)
+
+    def test_a_renewed_hash_ends_no_session_and_no_code(self) -> None:
+        account, email = person(passwordHash=quick_hash(RIGHT))
+        passkey = Authenticator(ORIGIN, post)
+        post("add_passkey", **passkey.register(account))
+        token, code = post("use_passkey", **passkey.sign()), sign_up(email)
+        log_in(email)
+        post("refresh", refresh_token=token["refresh_token"])
+        post("set_password", code=code, password=WRONG)
+
+    def test_only_the_token_itself_finds_its_account(self) -> None:
+        stored_key = hashlib.sha256(self.token.encode()).hexdigest()
+        for wrong in ("", self.token[:-1], stored_key):
+            post("refresh", FAILED, refresh_token=wrong)
+        answer = post("refresh", refresh_token=self.token)
+        self.assertEqual(answer["account"], self.account)
 
 
 class Passkeys(unittest.TestCase):
