@@ -1030,7 +1030,13 @@ type ReplaceCredentialRequest struct {
 	// caller. Required, because without it a retry could take effect twice.
 	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
-	Context       *RequestContext `protobuf:"bytes,6,opt,name=context,proto3" json:"context,omitempty"`
+	Context *RequestContext `protobuf:"bytes,6,opt,name=context,proto3" json:"context,omitempty"`
+	// The new value is only another hash of the same password, as after a login with outdated
+	// parameters. It ends no session and no code, and keeps `last_use_time`. Needs `etag`. Set it
+	// only if the login record has a `session_stamp`. Errors: UPGRADE_UNFINISHED.
+	SamePassword bool `protobuf:"varint,7,opt,name=same_password,json=samePassword,proto3" json:"same_password,omitempty"`
+	// A session that stays, for a person who changes their own password.
+	KeptSession   *KeptSession `protobuf:"bytes,8,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1107,6 +1113,77 @@ func (x *ReplaceCredentialRequest) GetContext() *RequestContext {
 	return nil
 }
 
+func (x *ReplaceCredentialRequest) GetSamePassword() bool {
+	if x != nil {
+		return x.SamePassword
+	}
+	return false
+}
+
+func (x *ReplaceCredentialRequest) GetKeptSession() *KeptSession {
+	if x != nil {
+		return x.KeptSession
+	}
+	return nil
+}
+
+// The one session of an account that a change of its credentials does not end. It gets a new etag.
+// If the account does not have it, the change takes effect all the same. Errors: ITEMS_MOVING,
+// UPGRADE_UNFINISHED.
+type KeptSession struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A collection with `sessions`.
+	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// The session's key.
+	Key           string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptSession) Reset() {
+	*x = KeptSession{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptSession) ProtoMessage() {}
+
+func (x *KeptSession) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptSession.ProtoReflect.Descriptor instead.
+func (*KeptSession) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *KeptSession) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *KeptSession) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
 // Response of ReplaceCredential.
 type ReplaceCredentialResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1123,7 +1200,7 @@ type ReplaceCredentialResponse struct {
 
 func (x *ReplaceCredentialResponse) Reset() {
 	*x = ReplaceCredentialResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1135,7 +1212,7 @@ func (x *ReplaceCredentialResponse) String() string {
 func (*ReplaceCredentialResponse) ProtoMessage() {}
 
 func (x *ReplaceCredentialResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1148,7 +1225,7 @@ func (x *ReplaceCredentialResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceCredentialResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceCredentialResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{11}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReplaceCredentialResponse) GetCredential() *Credential {
@@ -1186,14 +1263,16 @@ type RevokeCredentialRequest struct {
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
 	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
 	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
-	AccountEtag   string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
+	AccountEtag string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
+	// A session that stays, for a person who removes their own credential.
+	KeptSession   *KeptSession `protobuf:"bytes,6,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RevokeCredentialRequest) Reset() {
 	*x = RevokeCredentialRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1284,7 @@ func (x *RevokeCredentialRequest) String() string {
 func (*RevokeCredentialRequest) ProtoMessage() {}
 
 func (x *RevokeCredentialRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1297,7 @@ func (x *RevokeCredentialRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCredentialRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCredentialRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{12}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RevokeCredentialRequest) GetName() string {
@@ -1256,6 +1335,13 @@ func (x *RevokeCredentialRequest) GetAccountEtag() string {
 	return ""
 }
 
+func (x *RevokeCredentialRequest) GetKeptSession() *KeptSession {
+	if x != nil {
+		return x.KeptSession
+	}
+	return nil
+}
+
 // Response of RevokeCredential.
 type RevokeCredentialResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1269,7 +1355,7 @@ type RevokeCredentialResponse struct {
 
 func (x *RevokeCredentialResponse) Reset() {
 	*x = RevokeCredentialResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1367,7 @@ func (x *RevokeCredentialResponse) String() string {
 func (*RevokeCredentialResponse) ProtoMessage() {}
 
 func (x *RevokeCredentialResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1380,7 @@ func (x *RevokeCredentialResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCredentialResponse.ProtoReflect.Descriptor instead.
 func (*RevokeCredentialResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{13}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RevokeCredentialResponse) GetRevision() uint64 {
@@ -1324,7 +1410,7 @@ type ListCredentialsRequest struct {
 
 func (x *ListCredentialsRequest) Reset() {
 	*x = ListCredentialsRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1422,7 @@ func (x *ListCredentialsRequest) String() string {
 func (*ListCredentialsRequest) ProtoMessage() {}
 
 func (x *ListCredentialsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1435,7 @@ func (x *ListCredentialsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCredentialsRequest.ProtoReflect.Descriptor instead.
 func (*ListCredentialsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListCredentialsRequest) GetName() string {
@@ -1381,7 +1467,7 @@ type ListCredentialsResponse struct {
 
 func (x *ListCredentialsResponse) Reset() {
 	*x = ListCredentialsResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1479,7 @@ func (x *ListCredentialsResponse) String() string {
 func (*ListCredentialsResponse) ProtoMessage() {}
 
 func (x *ListCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1492,7 @@ func (x *ListCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*ListCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{15}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListCredentialsResponse) GetCredentials() []*Credential {
@@ -1463,7 +1549,7 @@ type GetLoginRecordRequest struct {
 
 func (x *GetLoginRecordRequest) Reset() {
 	*x = GetLoginRecordRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1561,7 @@ func (x *GetLoginRecordRequest) String() string {
 func (*GetLoginRecordRequest) ProtoMessage() {}
 
 func (x *GetLoginRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1574,7 @@ func (x *GetLoginRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoginRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetLoginRecordRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{16}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetLoginRecordRequest) GetParent() string {
@@ -1581,14 +1667,18 @@ type GetLoginRecordResponse struct {
 	// The fields of the account that `read_mask` names. Unset if the request has no mask.
 	Account *Account `protobuf:"bytes,8,opt,name=account,proto3" json:"account,omitempty"`
 	// If the state is MERGED: the account that has taken over, with its credentials.
-	MergedInto    string `protobuf:"bytes,9,opt,name=merged_into,json=mergedInto,proto3" json:"merged_into,omitempty"`
+	MergedInto string `protobuf:"bytes,9,opt,name=merged_into,json=mergedInto,proto3" json:"merged_into,omitempty"`
+	// An opaque text that changes whenever the account's sessions end. A new session needs it.
+	// Compare it only for equality. It is empty until the upgrade to 0.6.0 is final, and an empty one
+	// matches nothing.
+	SessionStamp  string `protobuf:"bytes,10,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetLoginRecordResponse) Reset() {
 	*x = GetLoginRecordResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1690,7 @@ func (x *GetLoginRecordResponse) String() string {
 func (*GetLoginRecordResponse) ProtoMessage() {}
 
 func (x *GetLoginRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +1703,7 @@ func (x *GetLoginRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoginRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetLoginRecordResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{17}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetLoginRecordResponse) GetName() string {
@@ -1679,6 +1769,13 @@ func (x *GetLoginRecordResponse) GetMergedInto() string {
 	return ""
 }
 
+func (x *GetLoginRecordResponse) GetSessionStamp() string {
+	if x != nil {
+		return x.SessionStamp
+	}
+	return ""
+}
+
 // Request of RecordLogin.
 type RecordLoginRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1710,7 +1807,7 @@ type RecordLoginRequest struct {
 
 func (x *RecordLoginRequest) Reset() {
 	*x = RecordLoginRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1819,7 @@ func (x *RecordLoginRequest) String() string {
 func (*RecordLoginRequest) ProtoMessage() {}
 
 func (x *RecordLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1832,7 @@ func (x *RecordLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordLoginRequest.ProtoReflect.Descriptor instead.
 func (*RecordLoginRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{18}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RecordLoginRequest) GetName() string {
@@ -1870,7 +1967,7 @@ type PasskeyUse struct {
 
 func (x *PasskeyUse) Reset() {
 	*x = PasskeyUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +1979,7 @@ func (x *PasskeyUse) String() string {
 func (*PasskeyUse) ProtoMessage() {}
 
 func (x *PasskeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +1992,7 @@ func (x *PasskeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PasskeyUse.ProtoReflect.Descriptor instead.
 func (*PasskeyUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{19}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PasskeyUse) GetCredentialId() string {
@@ -1950,7 +2047,7 @@ type RecoveryCodeUse struct {
 
 func (x *RecoveryCodeUse) Reset() {
 	*x = RecoveryCodeUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2059,7 @@ func (x *RecoveryCodeUse) String() string {
 func (*RecoveryCodeUse) ProtoMessage() {}
 
 func (x *RecoveryCodeUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2072,7 @@ func (x *RecoveryCodeUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryCodeUse.ProtoReflect.Descriptor instead.
 func (*RecoveryCodeUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RecoveryCodeUse) GetCredentialId() string {
@@ -2013,7 +2110,7 @@ type PasswordUse struct {
 
 func (x *PasswordUse) Reset() {
 	*x = PasswordUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2025,7 +2122,7 @@ func (x *PasswordUse) String() string {
 func (*PasswordUse) ProtoMessage() {}
 
 func (x *PasswordUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2038,7 +2135,7 @@ func (x *PasswordUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PasswordUse.ProtoReflect.Descriptor instead.
 func (*PasswordUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PasswordUse) GetCredentialId() string {
@@ -2072,7 +2169,7 @@ type TotpUse struct {
 
 func (x *TotpUse) Reset() {
 	*x = TotpUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2181,7 @@ func (x *TotpUse) String() string {
 func (*TotpUse) ProtoMessage() {}
 
 func (x *TotpUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2194,7 @@ func (x *TotpUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotpUse.ProtoReflect.Descriptor instead.
 func (*TotpUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{22}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TotpUse) GetCredentialId() string {
@@ -2136,7 +2233,7 @@ type RecordLoginResponse struct {
 
 func (x *RecordLoginResponse) Reset() {
 	*x = RecordLoginResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2245,7 @@ func (x *RecordLoginResponse) String() string {
 func (*RecordLoginResponse) ProtoMessage() {}
 
 func (x *RecordLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2258,7 @@ func (x *RecordLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordLoginResponse.ProtoReflect.Descriptor instead.
 func (*RecordLoginResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{23}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RecordLoginResponse) GetActivity() *LoginActivity {
@@ -2219,7 +2316,7 @@ type CompleteLoginRequest struct {
 
 func (x *CompleteLoginRequest) Reset() {
 	*x = CompleteLoginRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2328,7 @@ func (x *CompleteLoginRequest) String() string {
 func (*CompleteLoginRequest) ProtoMessage() {}
 
 func (x *CompleteLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2341,7 @@ func (x *CompleteLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteLoginRequest.ProtoReflect.Descriptor instead.
 func (*CompleteLoginRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{24}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CompleteLoginRequest) GetName() string {
@@ -2372,14 +2469,16 @@ type LoginSession struct {
 	// As in PutItem.
 	Ttl *durationpb.Duration `protobuf:"bytes,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// As in PutItem.
-	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// In a collection with `sessions`: that of the login record that the login was checked against.
+	SessionStamp  string `protobuf:"bytes,7,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoginSession) Reset() {
 	*x = LoginSession{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2490,7 @@ func (x *LoginSession) String() string {
 func (*LoginSession) ProtoMessage() {}
 
 func (x *LoginSession) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2503,7 @@ func (x *LoginSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginSession.ProtoReflect.Descriptor instead.
 func (*LoginSession) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{25}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LoginSession) GetCollection() string {
@@ -2460,6 +2559,13 @@ func (x *LoginSession) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *LoginSession) GetSessionStamp() string {
+	if x != nil {
+		return x.SessionStamp
+	}
+	return ""
+}
+
 type isLoginSession_Value interface {
 	isLoginSession_Value()
 }
@@ -2498,7 +2604,7 @@ type CompleteLoginResponse struct {
 
 func (x *CompleteLoginResponse) Reset() {
 	*x = CompleteLoginResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2510,7 +2616,7 @@ func (x *CompleteLoginResponse) String() string {
 func (*CompleteLoginResponse) ProtoMessage() {}
 
 func (x *CompleteLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2523,7 +2629,7 @@ func (x *CompleteLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteLoginResponse.ProtoReflect.Descriptor instead.
 func (*CompleteLoginResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{26}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CompleteLoginResponse) GetActivity() *LoginActivity {
@@ -2637,7 +2743,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +
 	"credential\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\x9a\x02\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\x88\x03\n" +
 	"\x18ReplaceCredentialRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12)\n" +
 	"\rcredential_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\fcredentialId\x12=\n" +
@@ -2647,20 +2753,28 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x04etag\x18\x04 \x01(\tB\x04\xe2A\x01\x01R\x04etag\x12#\n" +
 	"\n" +
 	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
-	"\acontext\x18\x06 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\x9d\x01\n" +
+	"\acontext\x18\x06 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
+	"\rsame_password\x18\a \x01(\bB\x04\xe2A\x01\x01R\fsamePassword\x12A\n" +
+	"\fkept_session\x18\b \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"Q\n" +
+	"\vKeptSession\x12$\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\n" +
+	"collection\x12\x16\n" +
+	"\x03key\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x03key:\x04\x90\x8a#\x01\"\x9d\x01\n" +
 	"\x19ReplaceCredentialResponse\x127\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +
 	"credential\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xe9\x01\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xac\x02\n" +
 	"\x17RevokeCredentialRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12)\n" +
 	"\rcredential_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\fcredentialId\x12#\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12'\n" +
-	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\"c\n" +
+	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\x12A\n" +
+	"\fkept_session\x18\x06 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"c\n" +
 	"\x18RevokeCredentialResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"t\n" +
@@ -2684,7 +2798,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x04name\x18\b \x01(\tB\x04\xe2A\x01\x01R\x04name\x12*\n" +
 	"\x0epasskey_raw_id\x18\t \x01(\fB\x04\xe2A\x01\x01R\fpasskeyRawId\x12=\n" +
 	"\tread_mask\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\xd4\x03\n" +
+	" \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\xf9\x03\n" +
 	"\x16GetLoginRecordResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12F\n" +
 	"\x12matched_identifier\x18\x02 \x01(\v2\x17.holdfast.v1.IdentifierR\x11matchedIdentifier\x12/\n" +
@@ -2695,7 +2809,9 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x11consistency_token\x18\a \x01(\fR\x10consistencyToken\x12.\n" +
 	"\aaccount\x18\b \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1f\n" +
 	"\vmerged_into\x18\t \x01(\tR\n" +
-	"mergedInto\"\xc5\x03\n" +
+	"mergedInto\x12#\n" +
+	"\rsession_stamp\x18\n" +
+	" \x01(\tR\fsessionStamp\"\xc5\x03\n" +
 	"\x12RecordLoginRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x126\n" +
 	"\x06result\x18\x02 \x01(\x0e2\x18.holdfast.v1.LoginResultB\x04\xe2A\x01\x02R\x06result\x12\x1c\n" +
@@ -2745,7 +2861,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	" \x01(\v2\x19.holdfast.v1.LoginSessionB\x04\xe2A\x01\x01R\asession\x12#\n" +
 	"\n" +
 	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestIdB\x06\n" +
-	"\x04used\"\xfd\x01\n" +
+	"\x04used\"\xa8\x02\n" +
 	"\fLoginSession\x12$\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\n" +
@@ -2755,7 +2871,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x04json\x18\x04 \x01(\tH\x00R\x04json\x121\n" +
 	"\x03ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x03ttl\x12A\n" +
 	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x01R\n" +
-	"expireTime:\x04\x90\x8a#\x01B\a\n" +
+	"expireTime\x12)\n" +
+	"\rsession_stamp\x18\a \x01(\tB\x04\xe2A\x01\x01R\fsessionStamp:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"\x9c\x02\n" +
 	"\x15CompleteLoginResponse\x126\n" +
 	"\bactivity\x18\x01 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x12+\n" +
@@ -2806,7 +2923,7 @@ func file_holdfast_v1_credential_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_credential_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_holdfast_v1_credential_service_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_holdfast_v1_credential_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_holdfast_v1_credential_service_proto_goTypes = []any{
 	(CredentialKind)(0),               // 0: holdfast.v1.CredentialKind
 	(TotpAlgorithm)(0),                // 1: holdfast.v1.TotpAlgorithm
@@ -2822,108 +2939,111 @@ var file_holdfast_v1_credential_service_proto_goTypes = []any{
 	(*AddCredentialRequest)(nil),      // 11: holdfast.v1.AddCredentialRequest
 	(*AddCredentialResponse)(nil),     // 12: holdfast.v1.AddCredentialResponse
 	(*ReplaceCredentialRequest)(nil),  // 13: holdfast.v1.ReplaceCredentialRequest
-	(*ReplaceCredentialResponse)(nil), // 14: holdfast.v1.ReplaceCredentialResponse
-	(*RevokeCredentialRequest)(nil),   // 15: holdfast.v1.RevokeCredentialRequest
-	(*RevokeCredentialResponse)(nil),  // 16: holdfast.v1.RevokeCredentialResponse
-	(*ListCredentialsRequest)(nil),    // 17: holdfast.v1.ListCredentialsRequest
-	(*ListCredentialsResponse)(nil),   // 18: holdfast.v1.ListCredentialsResponse
-	(*GetLoginRecordRequest)(nil),     // 19: holdfast.v1.GetLoginRecordRequest
-	(*GetLoginRecordResponse)(nil),    // 20: holdfast.v1.GetLoginRecordResponse
-	(*RecordLoginRequest)(nil),        // 21: holdfast.v1.RecordLoginRequest
-	(*PasskeyUse)(nil),                // 22: holdfast.v1.PasskeyUse
-	(*RecoveryCodeUse)(nil),           // 23: holdfast.v1.RecoveryCodeUse
-	(*PasswordUse)(nil),               // 24: holdfast.v1.PasswordUse
-	(*TotpUse)(nil),                   // 25: holdfast.v1.TotpUse
-	(*RecordLoginResponse)(nil),       // 26: holdfast.v1.RecordLoginResponse
-	(*CompleteLoginRequest)(nil),      // 27: holdfast.v1.CompleteLoginRequest
-	(*LoginSession)(nil),              // 28: holdfast.v1.LoginSession
-	(*CompleteLoginResponse)(nil),     // 29: holdfast.v1.CompleteLoginResponse
-	(*timestamppb.Timestamp)(nil),     // 30: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 31: google.protobuf.Duration
-	(*RequestContext)(nil),            // 32: holdfast.v1.RequestContext
-	(*Consistency)(nil),               // 33: holdfast.v1.Consistency
-	(IdentifierKind)(0),               // 34: holdfast.v1.IdentifierKind
-	(*fieldmaskpb.FieldMask)(nil),     // 35: google.protobuf.FieldMask
-	(*Identifier)(nil),                // 36: holdfast.v1.Identifier
-	(AccountState)(0),                 // 37: holdfast.v1.AccountState
-	(*Restriction)(nil),               // 38: holdfast.v1.Restriction
-	(*Account)(nil),                   // 39: holdfast.v1.Account
+	(*KeptSession)(nil),               // 14: holdfast.v1.KeptSession
+	(*ReplaceCredentialResponse)(nil), // 15: holdfast.v1.ReplaceCredentialResponse
+	(*RevokeCredentialRequest)(nil),   // 16: holdfast.v1.RevokeCredentialRequest
+	(*RevokeCredentialResponse)(nil),  // 17: holdfast.v1.RevokeCredentialResponse
+	(*ListCredentialsRequest)(nil),    // 18: holdfast.v1.ListCredentialsRequest
+	(*ListCredentialsResponse)(nil),   // 19: holdfast.v1.ListCredentialsResponse
+	(*GetLoginRecordRequest)(nil),     // 20: holdfast.v1.GetLoginRecordRequest
+	(*GetLoginRecordResponse)(nil),    // 21: holdfast.v1.GetLoginRecordResponse
+	(*RecordLoginRequest)(nil),        // 22: holdfast.v1.RecordLoginRequest
+	(*PasskeyUse)(nil),                // 23: holdfast.v1.PasskeyUse
+	(*RecoveryCodeUse)(nil),           // 24: holdfast.v1.RecoveryCodeUse
+	(*PasswordUse)(nil),               // 25: holdfast.v1.PasswordUse
+	(*TotpUse)(nil),                   // 26: holdfast.v1.TotpUse
+	(*RecordLoginResponse)(nil),       // 27: holdfast.v1.RecordLoginResponse
+	(*CompleteLoginRequest)(nil),      // 28: holdfast.v1.CompleteLoginRequest
+	(*LoginSession)(nil),              // 29: holdfast.v1.LoginSession
+	(*CompleteLoginResponse)(nil),     // 30: holdfast.v1.CompleteLoginResponse
+	(*timestamppb.Timestamp)(nil),     // 31: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 32: google.protobuf.Duration
+	(*RequestContext)(nil),            // 33: holdfast.v1.RequestContext
+	(*Consistency)(nil),               // 34: holdfast.v1.Consistency
+	(IdentifierKind)(0),               // 35: holdfast.v1.IdentifierKind
+	(*fieldmaskpb.FieldMask)(nil),     // 36: google.protobuf.FieldMask
+	(*Identifier)(nil),                // 37: holdfast.v1.Identifier
+	(AccountState)(0),                 // 38: holdfast.v1.AccountState
+	(*Restriction)(nil),               // 39: holdfast.v1.Restriction
+	(*Account)(nil),                   // 40: holdfast.v1.Account
 }
 var file_holdfast_v1_credential_service_proto_depIdxs = []int32{
-	30, // 0: holdfast.v1.Credential.create_time:type_name -> google.protobuf.Timestamp
-	30, // 1: holdfast.v1.Credential.update_time:type_name -> google.protobuf.Timestamp
-	30, // 2: holdfast.v1.Credential.last_use_time:type_name -> google.protobuf.Timestamp
+	31, // 0: holdfast.v1.Credential.create_time:type_name -> google.protobuf.Timestamp
+	31, // 1: holdfast.v1.Credential.update_time:type_name -> google.protobuf.Timestamp
+	31, // 2: holdfast.v1.Credential.last_use_time:type_name -> google.protobuf.Timestamp
 	4,  // 3: holdfast.v1.Credential.password_hash:type_name -> holdfast.v1.PasswordHash
 	5,  // 4: holdfast.v1.Credential.passkey:type_name -> holdfast.v1.Passkey
 	6,  // 5: holdfast.v1.Credential.totp:type_name -> holdfast.v1.Totp
 	7,  // 6: holdfast.v1.Credential.recovery_codes:type_name -> holdfast.v1.RecoveryCodes
 	1,  // 7: holdfast.v1.Totp.algorithm:type_name -> holdfast.v1.TotpAlgorithm
-	31, // 8: holdfast.v1.Totp.period:type_name -> google.protobuf.Duration
+	32, // 8: holdfast.v1.Totp.period:type_name -> google.protobuf.Duration
 	8,  // 9: holdfast.v1.RecoveryCodes.codes:type_name -> holdfast.v1.RecoveryCode
-	30, // 10: holdfast.v1.RecoveryCode.use_time:type_name -> google.protobuf.Timestamp
+	31, // 10: holdfast.v1.RecoveryCode.use_time:type_name -> google.protobuf.Timestamp
 	10, // 11: holdfast.v1.LoginActivity.last_success:type_name -> holdfast.v1.LoginAttempt
 	10, // 12: holdfast.v1.LoginActivity.last_failure:type_name -> holdfast.v1.LoginAttempt
-	30, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
+	31, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
 	3,  // 14: holdfast.v1.AddCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	32, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	33, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 16: holdfast.v1.AddCredentialResponse.credential:type_name -> holdfast.v1.Credential
 	3,  // 17: holdfast.v1.ReplaceCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	32, // 18: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 19: holdfast.v1.ReplaceCredentialResponse.credential:type_name -> holdfast.v1.Credential
-	32, // 20: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
-	33, // 21: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
-	3,  // 22: holdfast.v1.ListCredentialsResponse.credentials:type_name -> holdfast.v1.Credential
-	9,  // 23: holdfast.v1.ListCredentialsResponse.activity:type_name -> holdfast.v1.LoginActivity
-	34, // 24: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
-	0,  // 25: holdfast.v1.GetLoginRecordRequest.credential_kinds:type_name -> holdfast.v1.CredentialKind
-	33, // 26: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
-	32, // 27: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
-	35, // 28: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
-	36, // 29: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
-	37, // 30: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
-	38, // 31: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
-	3,  // 32: holdfast.v1.GetLoginRecordResponse.credentials:type_name -> holdfast.v1.Credential
-	9,  // 33: holdfast.v1.GetLoginRecordResponse.activity:type_name -> holdfast.v1.LoginActivity
-	39, // 34: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
-	2,  // 35: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	30, // 36: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
-	22, // 37: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
-	23, // 38: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
-	25, // 39: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
-	24, // 40: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
-	9,  // 41: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	37, // 42: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
-	2,  // 43: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	30, // 44: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
-	22, // 45: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
-	23, // 46: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
-	25, // 47: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
-	24, // 48: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
-	28, // 49: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
-	31, // 50: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
-	30, // 51: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
-	9,  // 52: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	37, // 53: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
-	30, // 54: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
-	11, // 55: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
-	13, // 56: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
-	15, // 57: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
-	17, // 58: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
-	19, // 59: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
-	21, // 60: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
-	27, // 61: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
-	12, // 62: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
-	14, // 63: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
-	16, // 64: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
-	18, // 65: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
-	20, // 66: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
-	26, // 67: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
-	29, // 68: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
-	62, // [62:69] is the sub-list for method output_type
-	55, // [55:62] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	33, // 18: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	14, // 19: holdfast.v1.ReplaceCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	3,  // 20: holdfast.v1.ReplaceCredentialResponse.credential:type_name -> holdfast.v1.Credential
+	33, // 21: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	14, // 22: holdfast.v1.RevokeCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	34, // 23: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
+	3,  // 24: holdfast.v1.ListCredentialsResponse.credentials:type_name -> holdfast.v1.Credential
+	9,  // 25: holdfast.v1.ListCredentialsResponse.activity:type_name -> holdfast.v1.LoginActivity
+	35, // 26: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
+	0,  // 27: holdfast.v1.GetLoginRecordRequest.credential_kinds:type_name -> holdfast.v1.CredentialKind
+	34, // 28: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
+	33, // 29: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
+	36, // 30: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
+	37, // 31: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
+	38, // 32: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
+	39, // 33: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
+	3,  // 34: holdfast.v1.GetLoginRecordResponse.credentials:type_name -> holdfast.v1.Credential
+	9,  // 35: holdfast.v1.GetLoginRecordResponse.activity:type_name -> holdfast.v1.LoginActivity
+	40, // 36: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
+	2,  // 37: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	31, // 38: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 39: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	24, // 40: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	26, // 41: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	25, // 42: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	9,  // 43: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	38, // 44: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
+	2,  // 45: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	31, // 46: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 47: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	24, // 48: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	26, // 49: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	25, // 50: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	29, // 51: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
+	32, // 52: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
+	31, // 53: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
+	9,  // 54: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	38, // 55: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
+	31, // 56: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
+	11, // 57: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
+	13, // 58: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
+	16, // 59: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
+	18, // 60: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
+	20, // 61: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
+	22, // 62: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
+	28, // 63: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
+	12, // 64: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
+	15, // 65: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
+	17, // 66: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
+	19, // 67: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
+	21, // 68: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
+	27, // 69: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
+	30, // 70: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
+	64, // [64:71] is the sub-list for method output_type
+	57, // [57:64] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_credential_service_proto_init() }
@@ -2941,19 +3061,19 @@ func file_holdfast_v1_credential_service_proto_init() {
 		(*Credential_RecoveryCodes)(nil),
 	}
 	file_holdfast_v1_credential_service_proto_msgTypes[2].OneofWrappers = []any{}
-	file_holdfast_v1_credential_service_proto_msgTypes[18].OneofWrappers = []any{
+	file_holdfast_v1_credential_service_proto_msgTypes[19].OneofWrappers = []any{
 		(*RecordLoginRequest_Passkey)(nil),
 		(*RecordLoginRequest_RecoveryCode)(nil),
 		(*RecordLoginRequest_Totp)(nil),
 		(*RecordLoginRequest_Password)(nil),
 	}
-	file_holdfast_v1_credential_service_proto_msgTypes[19].OneofWrappers = []any{}
-	file_holdfast_v1_credential_service_proto_msgTypes[24].OneofWrappers = []any{
+	file_holdfast_v1_credential_service_proto_msgTypes[20].OneofWrappers = []any{}
+	file_holdfast_v1_credential_service_proto_msgTypes[25].OneofWrappers = []any{
 		(*CompleteLoginRequest_Passkey)(nil),
 		(*CompleteLoginRequest_RecoveryCode)(nil),
 		(*CompleteLoginRequest_Totp)(nil),
 	}
-	file_holdfast_v1_credential_service_proto_msgTypes[25].OneofWrappers = []any{
+	file_holdfast_v1_credential_service_proto_msgTypes[26].OneofWrappers = []any{
 		(*LoginSession_Data)(nil),
 		(*LoginSession_Json)(nil),
 	}
@@ -2963,7 +3083,7 @@ func file_holdfast_v1_credential_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_credential_service_proto_rawDesc), len(file_holdfast_v1_credential_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -77,7 +77,8 @@ type CredentialServiceClient interface {
 	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
 	// nothing is counted, used up or stored. The caller must be allowed to write the session's
 	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
-	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING. Nodes before release 0.5.0 answer UNIMPLEMENTED.
+	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED. Nodes before
+	// release 0.5.0 answer UNIMPLEMENTED.
 	CompleteLogin(ctx context.Context, in *CompleteLoginRequest, opts ...grpc.CallOption) (*CompleteLoginResponse, error)
 }
 
@@ -206,7 +207,8 @@ type CredentialServiceServer interface {
 	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
 	// nothing is counted, used up or stored. The caller must be allowed to write the session's
 	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
-	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING. Nodes before release 0.5.0 answer UNIMPLEMENTED.
+	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED. Nodes before
+	// release 0.5.0 answer UNIMPLEMENTED.
 	CompleteLogin(context.Context, *CompleteLoginRequest) (*CompleteLoginResponse, error)
 	mustEmbedUnimplementedCredentialServiceServer()
 }

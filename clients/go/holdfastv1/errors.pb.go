@@ -257,6 +257,12 @@ const (
 	// UNAUTHENTICATED: the node has `tls.require_identity`, and the call has neither a certificate
 	// nor a token.
 	Reason_REASON_IDENTITY_NEEDED Reason = 75
+	// FAILED_PRECONDITION: the write would create a session, and has no `session_stamp`.
+	Reason_REASON_SESSION_STAMP_MISSING Reason = 76
+	// FAILED_PRECONDITION: the account's sessions have ended since this `session_stamp` was read.
+	Reason_REASON_SESSION_STAMP_OUTDATED Reason = 77
+	// FAILED_PRECONDITION: the write would leave a session without an expiry.
+	Reason_REASON_SESSION_LIFETIME_MISSING Reason = 78
 )
 
 // Enum value maps for Reason.
@@ -338,6 +344,9 @@ var (
 		73: "REASON_TOKEN_EXPIRED",
 		74: "REASON_TOKEN_NOT_CHECKED",
 		75: "REASON_IDENTITY_NEEDED",
+		76: "REASON_SESSION_STAMP_MISSING",
+		77: "REASON_SESSION_STAMP_OUTDATED",
+		78: "REASON_SESSION_LIFETIME_MISSING",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -416,6 +425,9 @@ var (
 		"REASON_TOKEN_EXPIRED":                 73,
 		"REASON_TOKEN_NOT_CHECKED":             74,
 		"REASON_IDENTITY_NEEDED":               75,
+		"REASON_SESSION_STAMP_MISSING":         76,
+		"REASON_SESSION_STAMP_OUTDATED":        77,
+		"REASON_SESSION_LIFETIME_MISSING":      78,
 	}
 )
 
@@ -458,7 +470,8 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 // CREDENTIAL_EXISTS, CREDENTIAL_USED, VERIFICATION_CODE_NOT_FOUND, VERIFICATION_CODE_USED,
 // VERIFICATION_CODE_EXPIRED, RESTRICTION_NOT_FOUND, LEGAL_HOLD_NOT_FOUND, LEGAL_HOLD,
 // MERGE_FORBIDDEN, ITEM_NOT_FOUND, ITEM_EXISTS, ITEM_NOT_A_COUNTER, ITEM_KEY_UNAVAILABLE,
-// COUNTER_OUT_OF_BOUNDS, ITEM_VALUE_MISMATCH, REALM_MIRRORED. With any other reason the outcome is
+// COUNTER_OUT_OF_BOUNDS, ITEM_VALUE_MISMATCH, REALM_MIRRORED, SESSION_STAMP_MISSING,
+// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING. With any other reason the outcome is
 // UNKNOWN. Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
 // never will. A caller that has sent the request only once then knows that nothing happened.
 // INVALID_FIELD and REALM_NOT_FOUND are not recorded: a request that is invalid only because of the
@@ -583,7 +596,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x83\x11\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xed\x11\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -661,7 +674,10 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x14REASON_TOKEN_INVALID\x10H\x12\x18\n" +
 	"\x14REASON_TOKEN_EXPIRED\x10I\x12\x1c\n" +
 	"\x18REASON_TOKEN_NOT_CHECKED\x10J\x12\x1a\n" +
-	"\x16REASON_IDENTITY_NEEDED\x10K*P\n" +
+	"\x16REASON_IDENTITY_NEEDED\x10K\x12 \n" +
+	"\x1cREASON_SESSION_STAMP_MISSING\x10L\x12!\n" +
+	"\x1dREASON_SESSION_STAMP_OUTDATED\x10M\x12#\n" +
+	"\x1fREASON_SESSION_LIFETIME_MISSING\x10N*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

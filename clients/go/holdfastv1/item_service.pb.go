@@ -270,7 +270,10 @@ type LookupItemRequest struct {
 	// The item's key.
 	Key string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// How fresh the response must be. Unset: linearizable.
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// The fields of the account to return in `account`, as in GetAccountRequest. Unset: none.
+	// Errors: UPGRADE_UNFINISHED.
+	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -333,6 +336,13 @@ func (x *LookupItemRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *LookupItemRequest) GetReadMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.ReadMask
+	}
+	return nil
+}
+
 // Response of LookupItem.
 type LookupItemResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -340,13 +350,18 @@ type LookupItemResponse struct {
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The id of its account.
 	AccountId string `protobuf:"bytes,2,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
-	// The account's state at the same moment: ACTIVE, SUSPENDED or PENDING_DELETION. Accept a session
-	// only if it is ACTIVE.
+	// The account's state at the same moment: ACTIVE, SUSPENDED or PENDING_DELETION. Unless
+	// `is_session` is set, accept a session only if it is ACTIVE.
 	AccountState AccountState `protobuf:"varint,3,opt,name=account_state,json=accountState,proto3,enum=holdfast.v1.AccountState" json:"account_state,omitempty"`
 	// The position that this response reflects, for `Consistency.at_least_token`.
 	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The fields of the account that `read_mask` names. Unset if the request has no mask.
+	Account *Account `protobuf:"bytes,5,opt,name=account,proto3" json:"account,omitempty"`
+	// Whether the collection has `sessions`. The session is then valid, also while a lockout suspends
+	// its account. Only a linearizable lookup never finds one that has ended.
+	IsSession     bool `protobuf:"varint,6,opt,name=is_session,json=isSession,proto3" json:"is_session,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LookupItemResponse) Reset() {
@@ -405,6 +420,20 @@ func (x *LookupItemResponse) GetConsistencyToken() []byte {
 		return x.ConsistencyToken
 	}
 	return nil
+}
+
+func (x *LookupItemResponse) GetAccount() *Account {
+	if x != nil {
+		return x.Account
+	}
+	return nil
+}
+
+func (x *LookupItemResponse) GetIsSession() bool {
+	if x != nil {
+		return x.IsSession
+	}
+	return false
 }
 
 // Request of BatchGetItems.
@@ -549,8 +578,9 @@ func (x *BatchGetItemsResponse) GetConsistencyToken() []byte {
 type ListItemsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `realms/{realm}/accounts/{account}/collections/{collection}`. `-` stands for all accounts or
-	// all collections, and the call fails at an item that the caller may not read. Operators can list
-	// `_held`, which has the items that were replaced or removed under a legal hold.
+	// all collections but those of sessions, and the call fails at an item that the caller may not
+	// read. Operators can list `_held`, which has the items that were replaced or removed under a
+	// legal hold.
 	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Only items whose keys begin with this text. `parent` must then name one collection.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
@@ -760,7 +790,9 @@ type PutItemRequest struct {
 	// A UUIDv7, as for changes of accounts. A retry must send the same one.
 	RequestId string `protobuf:"bytes,9,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason. They are kept only if the collection is in the feed.
-	Context       *RequestContext `protobuf:"bytes,10,opt,name=context,proto3" json:"context,omitempty"`
+	Context *RequestContext `protobuf:"bytes,10,opt,name=context,proto3" json:"context,omitempty"`
+	// For a new session: `GetLoginRecordResponse.session_stamp`. The account must be ACTIVE.
+	SessionStamp  string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -874,6 +906,13 @@ func (x *PutItemRequest) GetContext() *RequestContext {
 		return x.Context
 	}
 	return nil
+}
+
+func (x *PutItemRequest) GetSessionStamp() string {
+	if x != nil {
+		return x.SessionStamp
+	}
+	return ""
 }
 
 type isPutItemRequest_Value interface {
@@ -2059,7 +2098,9 @@ type ItemWrite struct {
 	// As in PutItem, IncrementItem or UpdateItem.
 	Ttl *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// As in PutItem, IncrementItem or UpdateItem.
-	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// As in PutItem. Only with `data` or `json`.
+	SessionStamp  string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2181,6 +2222,13 @@ func (x *ItemWrite) GetExpireTime() *timestamppb.Timestamp {
 		return x.ExpireTime
 	}
 	return nil
+}
+
+func (x *ItemWrite) GetSessionStamp() string {
+	if x != nil {
+		return x.SessionStamp
+	}
+	return ""
 }
 
 type isItemWrite_Change interface {
@@ -2912,20 +2960,24 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"e\n" +
 	"\x0fGetItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xb7\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xf6\x01\n" +
 	"\x11LookupItemRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12$\n" +
 	"\n" +
 	"collection\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\n" +
 	"collection\x12\x16\n" +
 	"\x03key\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12@\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency:\x04\x90\x8a#\x01\"\xc7\x01\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\x12=\n" +
+	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\x96\x02\n" +
 	"\x12LookupItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12\x1d\n" +
 	"\n" +
 	"account_id\x18\x02 \x01(\tR\taccountId\x12>\n" +
 	"\raccount_state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\faccountState\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"\x92\x01\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\x12.\n" +
+	"\aaccount\x18\x05 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1d\n" +
+	"\n" +
+	"is_session\x18\x06 \x01(\bR\tisSession\"\x92\x01\n" +
 	"\x14BatchGetItemsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12\x1a\n" +
 	"\x05names\x18\x02 \x03(\tB\x04\xe2A\x01\x02R\x05names\x12@\n" +
@@ -2951,7 +3003,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x11ListItemsResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.holdfast.v1.ItemR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xce\x03\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xf9\x03\n" +
 	"\x0ePutItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
@@ -2965,7 +3017,8 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\t \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\n" +
-	" \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext:\x04\x90\x8a#\x01B\a\n" +
+	" \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
+	"\rsession_stamp\x18\v \x01(\tB\x04\xe2A\x01\x01R\fsessionStamp:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"\x8f\x01\n" +
 	"\x0fPutItemResponse\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12;\n" +
@@ -3058,7 +3111,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"ItemUpdate\x12\x14\n" +
 	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x14\n" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json:\x04\x90\x8a#\x01B\a\n" +
-	"\x05value\"\x82\x03\n" +
+	"\x05value\"\xa7\x03\n" +
 	"\tItemWrite\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3073,7 +3126,8 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	" \x01(\bH\x00R\x04take\x12+\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12;\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime:\x04\x90\x8a#\x01B\b\n" +
+	"expireTime\x12#\n" +
+	"\rsession_stamp\x18\v \x01(\tR\fsessionStamp:\x04\x90\x8a#\x01B\b\n" +
 	"\x06change\"\xba\x04\n" +
 	"\x0fTransactionPart\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
@@ -3217,11 +3271,11 @@ var file_holdfast_v1_item_service_proto_goTypes = []any{
 	nil,                              // 34: holdfast.v1.TransactRequest.SetAttributesEntry
 	(*timestamppb.Timestamp)(nil),    // 35: google.protobuf.Timestamp
 	(*Consistency)(nil),              // 36: holdfast.v1.Consistency
-	(AccountState)(0),                // 37: holdfast.v1.AccountState
-	(*durationpb.Duration)(nil),      // 38: google.protobuf.Duration
-	(*RequestContext)(nil),           // 39: holdfast.v1.RequestContext
-	(*Account)(nil),                  // 40: holdfast.v1.Account
-	(*fieldmaskpb.FieldMask)(nil),    // 41: google.protobuf.FieldMask
+	(*fieldmaskpb.FieldMask)(nil),    // 37: google.protobuf.FieldMask
+	(AccountState)(0),                // 38: holdfast.v1.AccountState
+	(*Account)(nil),                  // 39: holdfast.v1.Account
+	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
+	(*RequestContext)(nil),           // 41: holdfast.v1.RequestContext
 	(*IdentifierChange)(nil),         // 42: holdfast.v1.IdentifierChange
 	(*BatchError)(nil),               // 43: holdfast.v1.BatchError
 	(*Attribute)(nil),                // 44: holdfast.v1.Attribute
@@ -3232,89 +3286,91 @@ var file_holdfast_v1_item_service_proto_depIdxs = []int32{
 	36, // 2: holdfast.v1.GetItemRequest.consistency:type_name -> holdfast.v1.Consistency
 	0,  // 3: holdfast.v1.GetItemResponse.item:type_name -> holdfast.v1.Item
 	36, // 4: holdfast.v1.LookupItemRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 5: holdfast.v1.LookupItemResponse.item:type_name -> holdfast.v1.Item
-	37, // 6: holdfast.v1.LookupItemResponse.account_state:type_name -> holdfast.v1.AccountState
-	36, // 7: holdfast.v1.BatchGetItemsRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 8: holdfast.v1.BatchGetItemsResponse.items:type_name -> holdfast.v1.Item
-	36, // 9: holdfast.v1.ListItemsRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 10: holdfast.v1.ListItemsResponse.items:type_name -> holdfast.v1.Item
-	38, // 11: holdfast.v1.PutItemRequest.ttl:type_name -> google.protobuf.Duration
-	35, // 12: holdfast.v1.PutItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	35, // 13: holdfast.v1.PutItemRequest.restored_update_time:type_name -> google.protobuf.Timestamp
-	39, // 14: holdfast.v1.PutItemRequest.context:type_name -> holdfast.v1.RequestContext
-	35, // 15: holdfast.v1.PutItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	38, // 16: holdfast.v1.UpdateItemRequest.ttl:type_name -> google.protobuf.Duration
-	35, // 17: holdfast.v1.UpdateItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	39, // 18: holdfast.v1.UpdateItemRequest.context:type_name -> holdfast.v1.RequestContext
-	35, // 19: holdfast.v1.UpdateItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	39, // 20: holdfast.v1.DeleteItemRequest.context:type_name -> holdfast.v1.RequestContext
-	39, // 21: holdfast.v1.TakeItemRequest.context:type_name -> holdfast.v1.RequestContext
-	0,  // 22: holdfast.v1.TakeItemResponse.item:type_name -> holdfast.v1.Item
-	37, // 23: holdfast.v1.TakeItemResponse.account_state:type_name -> holdfast.v1.AccountState
-	38, // 24: holdfast.v1.IncrementItemRequest.ttl:type_name -> google.protobuf.Duration
-	35, // 25: holdfast.v1.IncrementItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	39, // 26: holdfast.v1.IncrementItemRequest.context:type_name -> holdfast.v1.RequestContext
-	22, // 27: holdfast.v1.IncrementItemRequest.increment:type_name -> holdfast.v1.ItemIncrement
-	35, // 28: holdfast.v1.IncrementItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	39, // 29: holdfast.v1.DeleteCollectionRequest.context:type_name -> holdfast.v1.RequestContext
-	22, // 30: holdfast.v1.ItemWrite.increment:type_name -> holdfast.v1.ItemIncrement
-	23, // 31: holdfast.v1.ItemWrite.update:type_name -> holdfast.v1.ItemUpdate
-	38, // 32: holdfast.v1.ItemWrite.ttl:type_name -> google.protobuf.Duration
-	35, // 33: holdfast.v1.ItemWrite.expire_time:type_name -> google.protobuf.Timestamp
-	21, // 34: holdfast.v1.TransactionPart.conditions:type_name -> holdfast.v1.ItemCondition
-	24, // 35: holdfast.v1.TransactionPart.writes:type_name -> holdfast.v1.ItemWrite
-	40, // 36: holdfast.v1.TransactionPart.account:type_name -> holdfast.v1.Account
-	41, // 37: holdfast.v1.TransactionPart.update_mask:type_name -> google.protobuf.FieldMask
-	33, // 38: holdfast.v1.TransactionPart.set_attributes:type_name -> holdfast.v1.TransactionPart.SetAttributesEntry
-	26, // 39: holdfast.v1.TransactionPart.new_account:type_name -> holdfast.v1.NewAccount
-	40, // 40: holdfast.v1.NewAccount.account:type_name -> holdfast.v1.Account
-	21, // 41: holdfast.v1.TransactRequest.conditions:type_name -> holdfast.v1.ItemCondition
-	24, // 42: holdfast.v1.TransactRequest.writes:type_name -> holdfast.v1.ItemWrite
-	40, // 43: holdfast.v1.TransactRequest.account:type_name -> holdfast.v1.Account
-	41, // 44: holdfast.v1.TransactRequest.update_mask:type_name -> google.protobuf.FieldMask
-	34, // 45: holdfast.v1.TransactRequest.set_attributes:type_name -> holdfast.v1.TransactRequest.SetAttributesEntry
-	42, // 46: holdfast.v1.TransactRequest.identifier_changes:type_name -> holdfast.v1.IdentifierChange
-	39, // 47: holdfast.v1.TransactRequest.context:type_name -> holdfast.v1.RequestContext
-	41, // 48: holdfast.v1.TransactRequest.read_mask:type_name -> google.protobuf.FieldMask
-	25, // 49: holdfast.v1.TransactRequest.parts:type_name -> holdfast.v1.TransactionPart
-	40, // 50: holdfast.v1.TransactResponse.account:type_name -> holdfast.v1.Account
-	27, // 51: holdfast.v1.TransactResponse.parts:type_name -> holdfast.v1.TransactionPartResult
-	0,  // 52: holdfast.v1.TransactResponse.taken:type_name -> holdfast.v1.Item
-	28, // 53: holdfast.v1.BatchTransactRequest.transactions:type_name -> holdfast.v1.TransactRequest
-	32, // 54: holdfast.v1.BatchTransactResponse.results:type_name -> holdfast.v1.BatchTransactResult
-	29, // 55: holdfast.v1.BatchTransactResult.response:type_name -> holdfast.v1.TransactResponse
-	43, // 56: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
-	44, // 57: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	44, // 58: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	1,  // 59: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
-	3,  // 60: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
-	5,  // 61: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
-	7,  // 62: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
-	9,  // 63: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
-	11, // 64: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
-	13, // 65: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
-	15, // 66: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
-	17, // 67: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
-	19, // 68: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
-	28, // 69: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
-	30, // 70: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
-	2,  // 71: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
-	4,  // 72: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
-	6,  // 73: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
-	8,  // 74: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
-	10, // 75: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
-	12, // 76: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
-	14, // 77: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
-	16, // 78: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
-	18, // 79: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
-	20, // 80: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
-	29, // 81: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
-	31, // 82: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
-	71, // [71:83] is the sub-list for method output_type
-	59, // [59:71] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	37, // 5: holdfast.v1.LookupItemRequest.read_mask:type_name -> google.protobuf.FieldMask
+	0,  // 6: holdfast.v1.LookupItemResponse.item:type_name -> holdfast.v1.Item
+	38, // 7: holdfast.v1.LookupItemResponse.account_state:type_name -> holdfast.v1.AccountState
+	39, // 8: holdfast.v1.LookupItemResponse.account:type_name -> holdfast.v1.Account
+	36, // 9: holdfast.v1.BatchGetItemsRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 10: holdfast.v1.BatchGetItemsResponse.items:type_name -> holdfast.v1.Item
+	36, // 11: holdfast.v1.ListItemsRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 12: holdfast.v1.ListItemsResponse.items:type_name -> holdfast.v1.Item
+	40, // 13: holdfast.v1.PutItemRequest.ttl:type_name -> google.protobuf.Duration
+	35, // 14: holdfast.v1.PutItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	35, // 15: holdfast.v1.PutItemRequest.restored_update_time:type_name -> google.protobuf.Timestamp
+	41, // 16: holdfast.v1.PutItemRequest.context:type_name -> holdfast.v1.RequestContext
+	35, // 17: holdfast.v1.PutItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	40, // 18: holdfast.v1.UpdateItemRequest.ttl:type_name -> google.protobuf.Duration
+	35, // 19: holdfast.v1.UpdateItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	41, // 20: holdfast.v1.UpdateItemRequest.context:type_name -> holdfast.v1.RequestContext
+	35, // 21: holdfast.v1.UpdateItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	41, // 22: holdfast.v1.DeleteItemRequest.context:type_name -> holdfast.v1.RequestContext
+	41, // 23: holdfast.v1.TakeItemRequest.context:type_name -> holdfast.v1.RequestContext
+	0,  // 24: holdfast.v1.TakeItemResponse.item:type_name -> holdfast.v1.Item
+	38, // 25: holdfast.v1.TakeItemResponse.account_state:type_name -> holdfast.v1.AccountState
+	40, // 26: holdfast.v1.IncrementItemRequest.ttl:type_name -> google.protobuf.Duration
+	35, // 27: holdfast.v1.IncrementItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	41, // 28: holdfast.v1.IncrementItemRequest.context:type_name -> holdfast.v1.RequestContext
+	22, // 29: holdfast.v1.IncrementItemRequest.increment:type_name -> holdfast.v1.ItemIncrement
+	35, // 30: holdfast.v1.IncrementItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	41, // 31: holdfast.v1.DeleteCollectionRequest.context:type_name -> holdfast.v1.RequestContext
+	22, // 32: holdfast.v1.ItemWrite.increment:type_name -> holdfast.v1.ItemIncrement
+	23, // 33: holdfast.v1.ItemWrite.update:type_name -> holdfast.v1.ItemUpdate
+	40, // 34: holdfast.v1.ItemWrite.ttl:type_name -> google.protobuf.Duration
+	35, // 35: holdfast.v1.ItemWrite.expire_time:type_name -> google.protobuf.Timestamp
+	21, // 36: holdfast.v1.TransactionPart.conditions:type_name -> holdfast.v1.ItemCondition
+	24, // 37: holdfast.v1.TransactionPart.writes:type_name -> holdfast.v1.ItemWrite
+	39, // 38: holdfast.v1.TransactionPart.account:type_name -> holdfast.v1.Account
+	37, // 39: holdfast.v1.TransactionPart.update_mask:type_name -> google.protobuf.FieldMask
+	33, // 40: holdfast.v1.TransactionPart.set_attributes:type_name -> holdfast.v1.TransactionPart.SetAttributesEntry
+	26, // 41: holdfast.v1.TransactionPart.new_account:type_name -> holdfast.v1.NewAccount
+	39, // 42: holdfast.v1.NewAccount.account:type_name -> holdfast.v1.Account
+	21, // 43: holdfast.v1.TransactRequest.conditions:type_name -> holdfast.v1.ItemCondition
+	24, // 44: holdfast.v1.TransactRequest.writes:type_name -> holdfast.v1.ItemWrite
+	39, // 45: holdfast.v1.TransactRequest.account:type_name -> holdfast.v1.Account
+	37, // 46: holdfast.v1.TransactRequest.update_mask:type_name -> google.protobuf.FieldMask
+	34, // 47: holdfast.v1.TransactRequest.set_attributes:type_name -> holdfast.v1.TransactRequest.SetAttributesEntry
+	42, // 48: holdfast.v1.TransactRequest.identifier_changes:type_name -> holdfast.v1.IdentifierChange
+	41, // 49: holdfast.v1.TransactRequest.context:type_name -> holdfast.v1.RequestContext
+	37, // 50: holdfast.v1.TransactRequest.read_mask:type_name -> google.protobuf.FieldMask
+	25, // 51: holdfast.v1.TransactRequest.parts:type_name -> holdfast.v1.TransactionPart
+	39, // 52: holdfast.v1.TransactResponse.account:type_name -> holdfast.v1.Account
+	27, // 53: holdfast.v1.TransactResponse.parts:type_name -> holdfast.v1.TransactionPartResult
+	0,  // 54: holdfast.v1.TransactResponse.taken:type_name -> holdfast.v1.Item
+	28, // 55: holdfast.v1.BatchTransactRequest.transactions:type_name -> holdfast.v1.TransactRequest
+	32, // 56: holdfast.v1.BatchTransactResponse.results:type_name -> holdfast.v1.BatchTransactResult
+	29, // 57: holdfast.v1.BatchTransactResult.response:type_name -> holdfast.v1.TransactResponse
+	43, // 58: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
+	44, // 59: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	44, // 60: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	1,  // 61: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
+	3,  // 62: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
+	5,  // 63: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
+	7,  // 64: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
+	9,  // 65: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
+	11, // 66: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
+	13, // 67: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
+	15, // 68: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
+	17, // 69: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
+	19, // 70: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
+	28, // 71: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
+	30, // 72: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
+	2,  // 73: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
+	4,  // 74: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
+	6,  // 75: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
+	8,  // 76: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
+	10, // 77: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
+	12, // 78: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
+	14, // 79: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
+	16, // 80: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
+	18, // 81: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
+	20, // 82: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
+	29, // 83: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
+	31, // 84: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
+	73, // [73:85] is the sub-list for method output_type
+	61, // [61:73] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_item_service_proto_init() }

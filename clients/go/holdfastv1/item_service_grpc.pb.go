@@ -49,6 +49,11 @@ const (
 // alone. The other calls on one item accept `-` in place of the account, except PutItem. They find
 // only an existing key then, and changes need a caller that may read and write the collection.
 //
+// The items of a collection with `sessions` are absent once the sessions of their account have
+// ended. A write that creates one needs `session_stamp`, unless the same transaction deletes or
+// takes a session of that account and collection. Errors: SESSION_STAMP_MISSING,
+// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
+//
 // The items of a collection whose `owner` is the realm have no account. All calls name them with
 // `-` in its place, and so do their responses.
 //
@@ -235,6 +240,11 @@ func (c *itemServiceClient) BatchTransact(ctx context.Context, in *BatchTransact
 // In a collection with `unique_keys`, a key leads to its account. LookupItem reads by the key
 // alone. The other calls on one item accept `-` in place of the account, except PutItem. They find
 // only an existing key then, and changes need a caller that may read and write the collection.
+//
+// The items of a collection with `sessions` are absent once the sessions of their account have
+// ended. A write that creates one needs `session_stamp`, unless the same transaction deletes or
+// takes a session of that account and collection. Errors: SESSION_STAMP_MISSING,
+// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
 //
 // The items of a collection whose `owner` is the realm have no account. All calls name them with
 // `-` in its place, and so do their responses.

@@ -1258,6 +1258,125 @@ func (x *UndoMergeResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+// Request of EndSessions.
+type EndSessionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The account, `realms/{realm}/accounts/{account}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A UUIDv7. A retry must send the same one, or it also ends the sessions that have begun since.
+	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Actor and reason.
+	Context       *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndSessionsRequest) Reset() {
+	*x = EndSessionsRequest{}
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSessionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSessionsRequest) ProtoMessage() {}
+
+func (x *EndSessionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSessionsRequest.ProtoReflect.Descriptor instead.
+func (*EndSessionsRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_lifecycle_service_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *EndSessionsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EndSessionsRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *EndSessionsRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+// Response of EndSessions.
+type EndSessionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The revision of the account that this request created.
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *EndSessionsResponse) Reset() {
+	*x = EndSessionsResponse{}
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSessionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSessionsResponse) ProtoMessage() {}
+
+func (x *EndSessionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSessionsResponse.ProtoReflect.Descriptor instead.
+func (*EndSessionsResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_lifecycle_service_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *EndSessionsResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *EndSessionsResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 var File_holdfast_v1_lifecycle_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
@@ -1353,7 +1472,15 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\x11UndoMergeResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken2\x97\b\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\x90\x01\n" +
+	"\x12EndSessionsRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12#\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"^\n" +
+	"\x13EndSessionsResponse\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken2\x98\t\n" +
 	"\x10LifecycleService\x12\x8a\x01\n" +
 	"\x0eAddRestriction\x12\".holdfast.v1.AddRestrictionRequest\x1a#.holdfast.v1.AddRestrictionResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x93\x01\n" +
@@ -1365,7 +1492,9 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\rLiftLegalHold\x12!.holdfast.v1.LiftLegalHoldRequest\x1a\".holdfast.v1.LiftLegalHoldResponse\"\x1a\x92\x8a#\x16\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x03\x12o\n" +
 	"\fPurgeAccount\x12 .holdfast.v1.PurgeAccountRequest\x1a!.holdfast.v1.PurgeAccountResponse\"\x1a\x92\x8a#\x16\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\boperator8\x03\x12\x87\x01\n" +
+	"(<2\boperator8\x03\x12\x7f\n" +
+	"\vEndSessions\x12\x1f.holdfast.v1.EndSessionsRequest\x1a .holdfast.v1.EndSessionsResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x03\x12\x87\x01\n" +
 	"\rMergeAccounts\x12!.holdfast.v1.MergeAccountsRequest\x1a\".holdfast.v1.MergeAccountsResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12{\n" +
 	"\tUndoMerge\x12\x1d.holdfast.v1.UndoMergeRequest\x1a\x1e.holdfast.v1.UndoMergeResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
@@ -1384,7 +1513,7 @@ func file_holdfast_v1_lifecycle_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_lifecycle_service_proto_rawDescData
 }
 
-var file_holdfast_v1_lifecycle_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_holdfast_v1_lifecycle_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_holdfast_v1_lifecycle_service_proto_goTypes = []any{
 	(*AddRestrictionRequest)(nil),     // 0: holdfast.v1.AddRestrictionRequest
 	(*AddRestrictionResponse)(nil),    // 1: holdfast.v1.AddRestrictionResponse
@@ -1402,61 +1531,66 @@ var file_holdfast_v1_lifecycle_service_proto_goTypes = []any{
 	(*MergeAccountsResponse)(nil),     // 13: holdfast.v1.MergeAccountsResponse
 	(*UndoMergeRequest)(nil),          // 14: holdfast.v1.UndoMergeRequest
 	(*UndoMergeResponse)(nil),         // 15: holdfast.v1.UndoMergeResponse
-	(*timestamppb.Timestamp)(nil),     // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 17: google.protobuf.Duration
-	(*RequestContext)(nil),            // 18: holdfast.v1.RequestContext
-	(*fieldmaskpb.FieldMask)(nil),     // 19: google.protobuf.FieldMask
-	(*Account)(nil),                   // 20: holdfast.v1.Account
-	(*Consistency)(nil),               // 21: holdfast.v1.Consistency
+	(*EndSessionsRequest)(nil),        // 16: holdfast.v1.EndSessionsRequest
+	(*EndSessionsResponse)(nil),       // 17: holdfast.v1.EndSessionsResponse
+	(*timestamppb.Timestamp)(nil),     // 18: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 19: google.protobuf.Duration
+	(*RequestContext)(nil),            // 20: holdfast.v1.RequestContext
+	(*fieldmaskpb.FieldMask)(nil),     // 21: google.protobuf.FieldMask
+	(*Account)(nil),                   // 22: holdfast.v1.Account
+	(*Consistency)(nil),               // 23: holdfast.v1.Consistency
 }
 var file_holdfast_v1_lifecycle_service_proto_depIdxs = []int32{
-	16, // 0: holdfast.v1.AddRestrictionRequest.expire_time:type_name -> google.protobuf.Timestamp
-	17, // 1: holdfast.v1.AddRestrictionRequest.duration:type_name -> google.protobuf.Duration
-	18, // 2: holdfast.v1.AddRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 3: holdfast.v1.AddRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 4: holdfast.v1.AddRestrictionResponse.account:type_name -> holdfast.v1.Account
-	18, // 5: holdfast.v1.RemoveRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 6: holdfast.v1.RemoveRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 7: holdfast.v1.RemoveRestrictionResponse.account:type_name -> holdfast.v1.Account
-	18, // 8: holdfast.v1.PlaceLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 9: holdfast.v1.PlaceLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 10: holdfast.v1.PlaceLegalHoldResponse.account:type_name -> holdfast.v1.Account
-	18, // 11: holdfast.v1.GetHeldAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 12: holdfast.v1.GetHeldAccountRequest.consistency:type_name -> holdfast.v1.Consistency
-	20, // 13: holdfast.v1.GetHeldAccountResponse.account:type_name -> holdfast.v1.Account
-	18, // 14: holdfast.v1.LiftLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 15: holdfast.v1.LiftLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 16: holdfast.v1.LiftLegalHoldResponse.account:type_name -> holdfast.v1.Account
-	18, // 17: holdfast.v1.PurgeAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 18: holdfast.v1.PurgeAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 19: holdfast.v1.PurgeAccountResponse.account:type_name -> holdfast.v1.Account
-	18, // 20: holdfast.v1.MergeAccountsRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 21: holdfast.v1.MergeAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 22: holdfast.v1.MergeAccountsResponse.account:type_name -> holdfast.v1.Account
-	18, // 23: holdfast.v1.UndoMergeRequest.context:type_name -> holdfast.v1.RequestContext
-	19, // 24: holdfast.v1.UndoMergeRequest.read_mask:type_name -> google.protobuf.FieldMask
-	20, // 25: holdfast.v1.UndoMergeResponse.account:type_name -> holdfast.v1.Account
-	0,  // 26: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
-	2,  // 27: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
-	4,  // 28: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
-	6,  // 29: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
-	8,  // 30: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
-	10, // 31: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
-	12, // 32: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
-	14, // 33: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
-	1,  // 34: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
-	3,  // 35: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
-	5,  // 36: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
-	7,  // 37: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
-	9,  // 38: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
-	11, // 39: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
-	13, // 40: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
-	15, // 41: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
-	34, // [34:42] is the sub-list for method output_type
-	26, // [26:34] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	18, // 0: holdfast.v1.AddRestrictionRequest.expire_time:type_name -> google.protobuf.Timestamp
+	19, // 1: holdfast.v1.AddRestrictionRequest.duration:type_name -> google.protobuf.Duration
+	20, // 2: holdfast.v1.AddRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 3: holdfast.v1.AddRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 4: holdfast.v1.AddRestrictionResponse.account:type_name -> holdfast.v1.Account
+	20, // 5: holdfast.v1.RemoveRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 6: holdfast.v1.RemoveRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 7: holdfast.v1.RemoveRestrictionResponse.account:type_name -> holdfast.v1.Account
+	20, // 8: holdfast.v1.PlaceLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 9: holdfast.v1.PlaceLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 10: holdfast.v1.PlaceLegalHoldResponse.account:type_name -> holdfast.v1.Account
+	20, // 11: holdfast.v1.GetHeldAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 12: holdfast.v1.GetHeldAccountRequest.consistency:type_name -> holdfast.v1.Consistency
+	22, // 13: holdfast.v1.GetHeldAccountResponse.account:type_name -> holdfast.v1.Account
+	20, // 14: holdfast.v1.LiftLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 15: holdfast.v1.LiftLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 16: holdfast.v1.LiftLegalHoldResponse.account:type_name -> holdfast.v1.Account
+	20, // 17: holdfast.v1.PurgeAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 18: holdfast.v1.PurgeAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 19: holdfast.v1.PurgeAccountResponse.account:type_name -> holdfast.v1.Account
+	20, // 20: holdfast.v1.MergeAccountsRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 21: holdfast.v1.MergeAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 22: holdfast.v1.MergeAccountsResponse.account:type_name -> holdfast.v1.Account
+	20, // 23: holdfast.v1.UndoMergeRequest.context:type_name -> holdfast.v1.RequestContext
+	21, // 24: holdfast.v1.UndoMergeRequest.read_mask:type_name -> google.protobuf.FieldMask
+	22, // 25: holdfast.v1.UndoMergeResponse.account:type_name -> holdfast.v1.Account
+	20, // 26: holdfast.v1.EndSessionsRequest.context:type_name -> holdfast.v1.RequestContext
+	0,  // 27: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
+	2,  // 28: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
+	4,  // 29: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
+	6,  // 30: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
+	8,  // 31: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
+	10, // 32: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
+	16, // 33: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
+	12, // 34: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
+	14, // 35: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
+	1,  // 36: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
+	3,  // 37: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
+	5,  // 38: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
+	7,  // 39: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
+	9,  // 40: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
+	11, // 41: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
+	17, // 42: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
+	13, // 43: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
+	15, // 44: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
+	36, // [36:45] is the sub-list for method output_type
+	27, // [27:36] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_lifecycle_service_proto_init() }
@@ -1477,7 +1611,7 @@ func file_holdfast_v1_lifecycle_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_lifecycle_service_proto_rawDesc), len(file_holdfast_v1_lifecycle_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,7 @@ const (
 	LifecycleService_GetHeldAccount_FullMethodName    = "/holdfast.v1.LifecycleService/GetHeldAccount"
 	LifecycleService_LiftLegalHold_FullMethodName     = "/holdfast.v1.LifecycleService/LiftLegalHold"
 	LifecycleService_PurgeAccount_FullMethodName      = "/holdfast.v1.LifecycleService/PurgeAccount"
+	LifecycleService_EndSessions_FullMethodName       = "/holdfast.v1.LifecycleService/EndSessions"
 	LifecycleService_MergeAccounts_FullMethodName     = "/holdfast.v1.LifecycleService/MergeAccounts"
 	LifecycleService_UndoMerge_FullMethodName         = "/holdfast.v1.LifecycleService/UndoMerge"
 )
@@ -67,6 +68,10 @@ type LifecycleServiceClient interface {
 	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD,
 	// UPGRADE_UNFINISHED.
 	PurgeAccount(ctx context.Context, in *PurgeAccountRequest, opts ...grpc.CallOption) (*PurgeAccountResponse, error)
+	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
+	// stamp. The change is of the kind UPDATED, and has no fields. It also works in a mirrored realm.
+	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge), UPGRADE_UNFINISHED.
+	EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
 	//   - all identifiers of the other account; its own primary ones stay primary;
@@ -157,6 +162,16 @@ func (c *lifecycleServiceClient) PurgeAccount(ctx context.Context, in *PurgeAcco
 	return out, nil
 }
 
+func (c *lifecycleServiceClient) EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndSessionsResponse)
+	err := c.cc.Invoke(ctx, LifecycleService_EndSessions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *lifecycleServiceClient) MergeAccounts(ctx context.Context, in *MergeAccountsRequest, opts ...grpc.CallOption) (*MergeAccountsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MergeAccountsResponse)
@@ -212,6 +227,10 @@ type LifecycleServiceServer interface {
 	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD,
 	// UPGRADE_UNFINISHED.
 	PurgeAccount(context.Context, *PurgeAccountRequest) (*PurgeAccountResponse, error)
+	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
+	// stamp. The change is of the kind UPDATED, and has no fields. It also works in a mirrored realm.
+	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge), UPGRADE_UNFINISHED.
+	EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
 	//   - all identifiers of the other account; its own primary ones stay primary;
@@ -259,6 +278,9 @@ func (UnimplementedLifecycleServiceServer) LiftLegalHold(context.Context, *LiftL
 }
 func (UnimplementedLifecycleServiceServer) PurgeAccount(context.Context, *PurgeAccountRequest) (*PurgeAccountResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PurgeAccount not implemented")
+}
+func (UnimplementedLifecycleServiceServer) EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndSessions not implemented")
 }
 func (UnimplementedLifecycleServiceServer) MergeAccounts(context.Context, *MergeAccountsRequest) (*MergeAccountsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MergeAccounts not implemented")
@@ -395,6 +417,24 @@ func _LifecycleService_PurgeAccount_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _LifecycleService_EndSessions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndSessionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LifecycleServiceServer).EndSessions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LifecycleService_EndSessions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LifecycleServiceServer).EndSessions(ctx, req.(*EndSessionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _LifecycleService_MergeAccounts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(MergeAccountsRequest)
 	if err := dec(in); err != nil {
@@ -461,6 +501,10 @@ var LifecycleService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PurgeAccount",
 			Handler:    _LifecycleService_PurgeAccount_Handler,
+		},
+		{
+			MethodName: "EndSessions",
+			Handler:    _LifecycleService_EndSessions_Handler,
 		},
 		{
 			MethodName: "MergeAccounts",

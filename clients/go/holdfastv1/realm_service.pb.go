@@ -894,8 +894,14 @@ type Collection struct {
 	// Only with the owner REALM: declares that no key or value is about a person. No purge of an
 	// account reaches the realm's items, so they need a longest lifetime or this declaration.
 	NoPersonalData bool `protobuf:"varint,13,opt,name=no_personal_data,json=noPersonalData,proto3" json:"no_personal_data,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether its items are sessions, which the store ends. This is chosen when the collection is
+	// declared, and cannot change. Unset: as it was, or false. Sessions need `default_ttl`, and
+	// cannot have `feed`. They have unique keys, are secret, and a merge deletes them. Releases before
+	// 0.6.0 ignore this field. They refuse the request if its mask also has the path
+	// `config.collections.sessions`.
+	Sessions      *bool `protobuf:"varint,14,opt,name=sessions,proto3,oneof" json:"sessions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Collection) Reset() {
@@ -1015,6 +1021,13 @@ func (x *Collection) GetTtlMax() *durationpb.Duration {
 func (x *Collection) GetNoPersonalData() bool {
 	if x != nil {
 		return x.NoPersonalData
+	}
+	return false
+}
+
+func (x *Collection) GetSessions() bool {
+	if x != nil && x.Sessions != nil {
+		return *x.Sessions
 	}
 	return false
 }
@@ -1846,6 +1859,116 @@ func (x *UndeleteRealmResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+// Request of EndRealmSessions.
+type EndRealmSessionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `realms/{realm}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// `{realm}` once more, as a person has typed it.
+	Confirm string `protobuf:"bytes,2,opt,name=confirm,proto3" json:"confirm,omitempty"`
+	// Actor and reason.
+	Context       *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndRealmSessionsRequest) Reset() {
+	*x = EndRealmSessionsRequest{}
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndRealmSessionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndRealmSessionsRequest) ProtoMessage() {}
+
+func (x *EndRealmSessionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndRealmSessionsRequest.ProtoReflect.Descriptor instead.
+func (*EndRealmSessionsRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *EndRealmSessionsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EndRealmSessionsRequest) GetConfirm() string {
+	if x != nil {
+		return x.Confirm
+	}
+	return ""
+}
+
+func (x *EndRealmSessionsRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+// Response of EndRealmSessions.
+type EndRealmSessionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *EndRealmSessionsResponse) Reset() {
+	*x = EndRealmSessionsResponse{}
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndRealmSessionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndRealmSessionsResponse) ProtoMessage() {}
+
+func (x *EndRealmSessionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndRealmSessionsResponse.ProtoReflect.Descriptor instead.
+func (*EndRealmSessionsResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *EndRealmSessionsResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 // Request of SetMirror.
 type SetMirrorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1868,7 +1991,7 @@ type SetMirrorRequest struct {
 
 func (x *SetMirrorRequest) Reset() {
 	*x = SetMirrorRequest{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +2003,7 @@ func (x *SetMirrorRequest) String() string {
 func (*SetMirrorRequest) ProtoMessage() {}
 
 func (x *SetMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +2016,7 @@ func (x *SetMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SetMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetMirrorRequest) GetName() string {
@@ -1951,7 +2074,7 @@ type SetMirrorResponse struct {
 
 func (x *SetMirrorResponse) Reset() {
 	*x = SetMirrorResponse{}
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2086,7 @@ func (x *SetMirrorResponse) String() string {
 func (*SetMirrorResponse) ProtoMessage() {}
 
 func (x *SetMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_realm_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_realm_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2099,7 @@ func (x *SetMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMirrorResponse.ProtoReflect.Descriptor instead.
 func (*SetMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_realm_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetMirrorResponse) GetRealm() *Realm {
@@ -2077,7 +2200,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x1eattribute_removals_per_day_max\x18\x04 \x01(\x04R\x1aattributeRemovalsPerDayMax\x1aX\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xc2\x04\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xf0\x04\n" +
 	"\n" +
 	"Collection\x120\n" +
 	"\n" +
@@ -2097,9 +2220,11 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"uniqueKeys\x88\x01\x01\x122\n" +
 	"\x05owner\x18\v \x01(\x0e2\x1c.holdfast.v1.CollectionOwnerR\x05owner\x122\n" +
 	"\attl_max\x18\f \x01(\v2\x19.google.protobuf.DurationR\x06ttlMax\x12(\n" +
-	"\x10no_personal_data\x18\r \x01(\bR\x0enoPersonalDataB\t\n" +
+	"\x10no_personal_data\x18\r \x01(\bR\x0enoPersonalData\x12\x1f\n" +
+	"\bsessions\x18\x0e \x01(\bH\x02R\bsessions\x88\x01\x01B\t\n" +
 	"\a_secretB\x0e\n" +
-	"\f_unique_keys\"h\n" +
+	"\f_unique_keysB\v\n" +
+	"\t_sessions\"h\n" +
 	"\x05Share\x125\n" +
 	"\x17requests_per_second_max\x18\x01 \x01(\rR\x14requestsPerSecondMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x02 \x01(\x04R\x0estoredBytesMax\"m\n" +
@@ -2153,7 +2278,13 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\fvalidateOnly\"n\n" +
 	"\x15UndeleteRealmResponse\x12(\n" +
 	"\x05realm\x18\x01 \x01(\v2\x12.holdfast.v1.RealmR\x05realm\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x81\x02\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x90\x01\n" +
+	"\x17EndRealmSessionsRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x1e\n" +
+	"\aconfirm\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\aconfirm\x12;\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"G\n" +
+	"\x18EndRealmSessionsResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\"\x81\x02\n" +
 	"\x10SetMirrorRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x121\n" +
 	"\x06mirror\x18\x02 \x01(\v2\x13.holdfast.v1.MirrorB\x04\xe2A\x01\x01R\x06mirror\x12\x18\n" +
@@ -2176,7 +2307,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x10UnverifiedPolicy\x12!\n" +
 	"\x1dUNVERIFIED_POLICY_UNSPECIFIED\x10\x00\x12%\n" +
 	"!UNVERIFIED_POLICY_LOOKUP_AND_HOLD\x10\x01\x12\x1f\n" +
-	"\x1bUNVERIFIED_POLICY_HOLD_ONLY\x10\x022\xb2\x06\n" +
+	"\x1bUNVERIFIED_POLICY_HOLD_ONLY\x10\x022\xaf\a\n" +
 	"\fRealmService\x12\x88\x01\n" +
 	"\bGetRealm\x12\x1c.holdfast.v1.GetRealmRequest\x1a\x1d.holdfast.v1.GetRealmResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x12l\n" +
 	"\vUpdateRealm\x12\x1f.holdfast.v1.UpdateRealmRequest\x1a .holdfast.v1.UpdateRealmResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
@@ -2188,6 +2319,8 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\vDeleteRealm\x12\x1f.holdfast.v1.DeleteRealmRequest\x1a .holdfast.v1.DeleteRealmResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x12r\n" +
 	"\rUndeleteRealm\x12!.holdfast.v1.UndeleteRealmRequest\x1a\".holdfast.v1.UndeleteRealmResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
+	"(<2\boperator8\x02\x12{\n" +
+	"\x10EndRealmSessions\x12$.holdfast.v1.EndRealmSessionsRequest\x1a%.holdfast.v1.EndRealmSessionsResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x12f\n" +
 	"\tSetMirror\x12\x1d.holdfast.v1.SetMirrorRequest\x1a\x1e.holdfast.v1.SetMirrorResponse\"\x1a\x92\x8a#\x16\b\x04\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x02\x1a\x06\x92\x8a#\x02\b\x02B7\n" +
@@ -2206,119 +2339,124 @@ func file_holdfast_v1_realm_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_realm_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_holdfast_v1_realm_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_holdfast_v1_realm_service_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_holdfast_v1_realm_service_proto_goTypes = []any{
-	(CollectionOwner)(0),          // 0: holdfast.v1.CollectionOwner
-	(OnMerge)(0),                  // 1: holdfast.v1.OnMerge
-	(UnverifiedPolicy)(0),         // 2: holdfast.v1.UnverifiedPolicy
-	(*Realm)(nil),                 // 3: holdfast.v1.Realm
-	(*Mirror)(nil),                // 4: holdfast.v1.Mirror
-	(*RealmUsage)(nil),            // 5: holdfast.v1.RealmUsage
-	(*RealmConfig)(nil),           // 6: holdfast.v1.RealmConfig
-	(*Purpose)(nil),               // 7: holdfast.v1.Purpose
-	(*Retention)(nil),             // 8: holdfast.v1.Retention
-	(*Collection)(nil),            // 9: holdfast.v1.Collection
-	(*Share)(nil),                 // 10: holdfast.v1.Share
-	(*GetRealmRequest)(nil),       // 11: holdfast.v1.GetRealmRequest
-	(*GetRealmResponse)(nil),      // 12: holdfast.v1.GetRealmResponse
-	(*UpdateRealmRequest)(nil),    // 13: holdfast.v1.UpdateRealmRequest
-	(*UpdateRealmResponse)(nil),   // 14: holdfast.v1.UpdateRealmResponse
-	(*ListRealmsRequest)(nil),     // 15: holdfast.v1.ListRealmsRequest
-	(*ListRealmsResponse)(nil),    // 16: holdfast.v1.ListRealmsResponse
-	(*CreateRealmRequest)(nil),    // 17: holdfast.v1.CreateRealmRequest
-	(*CreateRealmResponse)(nil),   // 18: holdfast.v1.CreateRealmResponse
-	(*DeleteRealmRequest)(nil),    // 19: holdfast.v1.DeleteRealmRequest
-	(*DeleteRealmResponse)(nil),   // 20: holdfast.v1.DeleteRealmResponse
-	(*UndeleteRealmRequest)(nil),  // 21: holdfast.v1.UndeleteRealmRequest
-	(*UndeleteRealmResponse)(nil), // 22: holdfast.v1.UndeleteRealmResponse
-	(*SetMirrorRequest)(nil),      // 23: holdfast.v1.SetMirrorRequest
-	(*SetMirrorResponse)(nil),     // 24: holdfast.v1.SetMirrorResponse
-	nil,                           // 25: holdfast.v1.RealmUsage.StoredBytesByCallerEntry
-	nil,                           // 26: holdfast.v1.RealmConfig.QuarantineByKindEntry
-	nil,                           // 27: holdfast.v1.RealmConfig.CollectionsEntry
-	nil,                           // 28: holdfast.v1.RealmConfig.CallerSharesEntry
-	nil,                           // 29: holdfast.v1.RealmConfig.PurposesEntry
-	nil,                           // 30: holdfast.v1.Retention.AttributesEntry
-	(*SearchIndex)(nil),           // 31: holdfast.v1.SearchIndex
-	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 33: google.protobuf.Duration
-	(Role)(0),                     // 34: holdfast.v1.Role
-	(*Consistency)(nil),           // 35: holdfast.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil), // 36: google.protobuf.FieldMask
-	(*RequestContext)(nil),        // 37: holdfast.v1.RequestContext
+	(CollectionOwner)(0),             // 0: holdfast.v1.CollectionOwner
+	(OnMerge)(0),                     // 1: holdfast.v1.OnMerge
+	(UnverifiedPolicy)(0),            // 2: holdfast.v1.UnverifiedPolicy
+	(*Realm)(nil),                    // 3: holdfast.v1.Realm
+	(*Mirror)(nil),                   // 4: holdfast.v1.Mirror
+	(*RealmUsage)(nil),               // 5: holdfast.v1.RealmUsage
+	(*RealmConfig)(nil),              // 6: holdfast.v1.RealmConfig
+	(*Purpose)(nil),                  // 7: holdfast.v1.Purpose
+	(*Retention)(nil),                // 8: holdfast.v1.Retention
+	(*Collection)(nil),               // 9: holdfast.v1.Collection
+	(*Share)(nil),                    // 10: holdfast.v1.Share
+	(*GetRealmRequest)(nil),          // 11: holdfast.v1.GetRealmRequest
+	(*GetRealmResponse)(nil),         // 12: holdfast.v1.GetRealmResponse
+	(*UpdateRealmRequest)(nil),       // 13: holdfast.v1.UpdateRealmRequest
+	(*UpdateRealmResponse)(nil),      // 14: holdfast.v1.UpdateRealmResponse
+	(*ListRealmsRequest)(nil),        // 15: holdfast.v1.ListRealmsRequest
+	(*ListRealmsResponse)(nil),       // 16: holdfast.v1.ListRealmsResponse
+	(*CreateRealmRequest)(nil),       // 17: holdfast.v1.CreateRealmRequest
+	(*CreateRealmResponse)(nil),      // 18: holdfast.v1.CreateRealmResponse
+	(*DeleteRealmRequest)(nil),       // 19: holdfast.v1.DeleteRealmRequest
+	(*DeleteRealmResponse)(nil),      // 20: holdfast.v1.DeleteRealmResponse
+	(*UndeleteRealmRequest)(nil),     // 21: holdfast.v1.UndeleteRealmRequest
+	(*UndeleteRealmResponse)(nil),    // 22: holdfast.v1.UndeleteRealmResponse
+	(*EndRealmSessionsRequest)(nil),  // 23: holdfast.v1.EndRealmSessionsRequest
+	(*EndRealmSessionsResponse)(nil), // 24: holdfast.v1.EndRealmSessionsResponse
+	(*SetMirrorRequest)(nil),         // 25: holdfast.v1.SetMirrorRequest
+	(*SetMirrorResponse)(nil),        // 26: holdfast.v1.SetMirrorResponse
+	nil,                              // 27: holdfast.v1.RealmUsage.StoredBytesByCallerEntry
+	nil,                              // 28: holdfast.v1.RealmConfig.QuarantineByKindEntry
+	nil,                              // 29: holdfast.v1.RealmConfig.CollectionsEntry
+	nil,                              // 30: holdfast.v1.RealmConfig.CallerSharesEntry
+	nil,                              // 31: holdfast.v1.RealmConfig.PurposesEntry
+	nil,                              // 32: holdfast.v1.Retention.AttributesEntry
+	(*SearchIndex)(nil),              // 33: holdfast.v1.SearchIndex
+	(*timestamppb.Timestamp)(nil),    // 34: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 35: google.protobuf.Duration
+	(Role)(0),                        // 36: holdfast.v1.Role
+	(*Consistency)(nil),              // 37: holdfast.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil),    // 38: google.protobuf.FieldMask
+	(*RequestContext)(nil),           // 39: holdfast.v1.RequestContext
 }
 var file_holdfast_v1_realm_service_proto_depIdxs = []int32{
 	6,  // 0: holdfast.v1.Realm.config:type_name -> holdfast.v1.RealmConfig
-	31, // 1: holdfast.v1.Realm.search_indexes:type_name -> holdfast.v1.SearchIndex
+	33, // 1: holdfast.v1.Realm.search_indexes:type_name -> holdfast.v1.SearchIndex
 	5,  // 2: holdfast.v1.Realm.usage:type_name -> holdfast.v1.RealmUsage
-	32, // 3: holdfast.v1.Realm.delete_time:type_name -> google.protobuf.Timestamp
-	32, // 4: holdfast.v1.Realm.purge_time:type_name -> google.protobuf.Timestamp
+	34, // 3: holdfast.v1.Realm.delete_time:type_name -> google.protobuf.Timestamp
+	34, // 4: holdfast.v1.Realm.purge_time:type_name -> google.protobuf.Timestamp
 	4,  // 5: holdfast.v1.Realm.mirror:type_name -> holdfast.v1.Mirror
-	25, // 6: holdfast.v1.RealmUsage.stored_bytes_by_caller:type_name -> holdfast.v1.RealmUsage.StoredBytesByCallerEntry
-	33, // 7: holdfast.v1.RealmConfig.quarantine:type_name -> google.protobuf.Duration
-	33, // 8: holdfast.v1.RealmConfig.deletion_grace:type_name -> google.protobuf.Duration
-	33, // 9: holdfast.v1.RealmConfig.request_window:type_name -> google.protobuf.Duration
+	27, // 6: holdfast.v1.RealmUsage.stored_bytes_by_caller:type_name -> holdfast.v1.RealmUsage.StoredBytesByCallerEntry
+	35, // 7: holdfast.v1.RealmConfig.quarantine:type_name -> google.protobuf.Duration
+	35, // 8: holdfast.v1.RealmConfig.deletion_grace:type_name -> google.protobuf.Duration
+	35, // 9: holdfast.v1.RealmConfig.request_window:type_name -> google.protobuf.Duration
 	2,  // 10: holdfast.v1.RealmConfig.unverified:type_name -> holdfast.v1.UnverifiedPolicy
-	33, // 11: holdfast.v1.RealmConfig.change_retention:type_name -> google.protobuf.Duration
-	33, // 12: holdfast.v1.RealmConfig.login_lockout:type_name -> google.protobuf.Duration
-	26, // 13: holdfast.v1.RealmConfig.quarantine_by_kind:type_name -> holdfast.v1.RealmConfig.QuarantineByKindEntry
-	27, // 14: holdfast.v1.RealmConfig.collections:type_name -> holdfast.v1.RealmConfig.CollectionsEntry
+	35, // 11: holdfast.v1.RealmConfig.change_retention:type_name -> google.protobuf.Duration
+	35, // 12: holdfast.v1.RealmConfig.login_lockout:type_name -> google.protobuf.Duration
+	28, // 13: holdfast.v1.RealmConfig.quarantine_by_kind:type_name -> holdfast.v1.RealmConfig.QuarantineByKindEntry
+	29, // 14: holdfast.v1.RealmConfig.collections:type_name -> holdfast.v1.RealmConfig.CollectionsEntry
 	10, // 15: holdfast.v1.RealmConfig.share:type_name -> holdfast.v1.Share
-	28, // 16: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
-	29, // 17: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
+	30, // 16: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
+	31, // 17: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
 	8,  // 18: holdfast.v1.RealmConfig.retention:type_name -> holdfast.v1.Retention
-	33, // 19: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
-	30, // 20: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
-	34, // 21: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
-	34, // 22: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
-	33, // 23: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
+	35, // 19: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
+	32, // 20: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
+	36, // 21: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
+	36, // 22: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
+	35, // 23: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
 	1,  // 24: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
 	0,  // 25: holdfast.v1.Collection.owner:type_name -> holdfast.v1.CollectionOwner
-	33, // 26: holdfast.v1.Collection.ttl_max:type_name -> google.protobuf.Duration
-	35, // 27: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
+	35, // 26: holdfast.v1.Collection.ttl_max:type_name -> google.protobuf.Duration
+	37, // 27: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
 	3,  // 28: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
 	3,  // 29: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	36, // 30: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	37, // 31: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 30: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	39, // 31: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 32: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	35, // 33: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
+	37, // 33: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
 	3,  // 34: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
 	3,  // 35: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	36, // 36: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	37, // 37: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 36: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	39, // 37: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 38: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	33, // 39: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
-	37, // 40: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	35, // 39: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
+	39, // 40: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 41: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	37, // 42: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	39, // 42: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 43: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	4,  // 44: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
-	37, // 45: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 46: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
-	33, // 47: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
-	9,  // 48: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
-	10, // 49: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
-	7,  // 50: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
-	33, // 51: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
-	11, // 52: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
-	13, // 53: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
-	15, // 54: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
-	17, // 55: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
-	19, // 56: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
-	21, // 57: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
-	23, // 58: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
-	12, // 59: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
-	14, // 60: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
-	16, // 61: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
-	18, // 62: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
-	20, // 63: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
-	22, // 64: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
-	24, // 65: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
-	59, // [59:66] is the sub-list for method output_type
-	52, // [52:59] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	39, // 44: holdfast.v1.EndRealmSessionsRequest.context:type_name -> holdfast.v1.RequestContext
+	4,  // 45: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
+	39, // 46: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 47: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
+	35, // 48: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
+	9,  // 49: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
+	10, // 50: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
+	7,  // 51: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
+	35, // 52: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
+	11, // 53: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
+	13, // 54: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
+	15, // 55: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
+	17, // 56: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
+	19, // 57: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
+	21, // 58: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
+	23, // 59: holdfast.v1.RealmService.EndRealmSessions:input_type -> holdfast.v1.EndRealmSessionsRequest
+	25, // 60: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
+	12, // 61: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
+	14, // 62: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
+	16, // 63: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
+	18, // 64: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
+	20, // 65: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
+	22, // 66: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
+	24, // 67: holdfast.v1.RealmService.EndRealmSessions:output_type -> holdfast.v1.EndRealmSessionsResponse
+	26, // 68: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
+	61, // [61:69] is the sub-list for method output_type
+	53, // [53:61] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_realm_service_proto_init() }
@@ -2337,7 +2475,7 @@ func file_holdfast_v1_realm_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_realm_service_proto_rawDesc), len(file_holdfast_v1_realm_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   28,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

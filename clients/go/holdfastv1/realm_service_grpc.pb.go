@@ -21,13 +21,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	RealmService_GetRealm_FullMethodName      = "/holdfast.v1.RealmService/GetRealm"
-	RealmService_UpdateRealm_FullMethodName   = "/holdfast.v1.RealmService/UpdateRealm"
-	RealmService_ListRealms_FullMethodName    = "/holdfast.v1.RealmService/ListRealms"
-	RealmService_CreateRealm_FullMethodName   = "/holdfast.v1.RealmService/CreateRealm"
-	RealmService_DeleteRealm_FullMethodName   = "/holdfast.v1.RealmService/DeleteRealm"
-	RealmService_UndeleteRealm_FullMethodName = "/holdfast.v1.RealmService/UndeleteRealm"
-	RealmService_SetMirror_FullMethodName     = "/holdfast.v1.RealmService/SetMirror"
+	RealmService_GetRealm_FullMethodName         = "/holdfast.v1.RealmService/GetRealm"
+	RealmService_UpdateRealm_FullMethodName      = "/holdfast.v1.RealmService/UpdateRealm"
+	RealmService_ListRealms_FullMethodName       = "/holdfast.v1.RealmService/ListRealms"
+	RealmService_CreateRealm_FullMethodName      = "/holdfast.v1.RealmService/CreateRealm"
+	RealmService_DeleteRealm_FullMethodName      = "/holdfast.v1.RealmService/DeleteRealm"
+	RealmService_UndeleteRealm_FullMethodName    = "/holdfast.v1.RealmService/UndeleteRealm"
+	RealmService_EndRealmSessions_FullMethodName = "/holdfast.v1.RealmService/EndRealmSessions"
+	RealmService_SetMirror_FullMethodName        = "/holdfast.v1.RealmService/SetMirror"
 )
 
 // RealmServiceClient is the client API for RealmService service.
@@ -57,6 +58,9 @@ type RealmServiceClient interface {
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
 	UndeleteRealm(ctx context.Context, in *UndeleteRealmRequest, opts ...grpc.CallOption) (*UndeleteRealmResponse, error)
+	// Ends the sessions of all accounts of a realm at once, and changes their session stamps. No
+	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED, UPGRADE_UNFINISHED.
+	EndRealmSessions(ctx context.Context, in *EndRealmSessionsRequest, opts ...grpc.CallOption) (*EndRealmSessionsResponse, error)
 	// Says whether a realm or another database takes the writes. Each call begins a new generation,
 	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH,
 	// UPGRADE_UNFINISHED.
@@ -131,6 +135,16 @@ func (c *realmServiceClient) UndeleteRealm(ctx context.Context, in *UndeleteReal
 	return out, nil
 }
 
+func (c *realmServiceClient) EndRealmSessions(ctx context.Context, in *EndRealmSessionsRequest, opts ...grpc.CallOption) (*EndRealmSessionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndRealmSessionsResponse)
+	err := c.cc.Invoke(ctx, RealmService_EndRealmSessions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *realmServiceClient) SetMirror(ctx context.Context, in *SetMirrorRequest, opts ...grpc.CallOption) (*SetMirrorResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetMirrorResponse)
@@ -168,6 +182,9 @@ type RealmServiceServer interface {
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
 	UndeleteRealm(context.Context, *UndeleteRealmRequest) (*UndeleteRealmResponse, error)
+	// Ends the sessions of all accounts of a realm at once, and changes their session stamps. No
+	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED, UPGRADE_UNFINISHED.
+	EndRealmSessions(context.Context, *EndRealmSessionsRequest) (*EndRealmSessionsResponse, error)
 	// Says whether a realm or another database takes the writes. Each call begins a new generation,
 	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH,
 	// UPGRADE_UNFINISHED.
@@ -199,6 +216,9 @@ func (UnimplementedRealmServiceServer) DeleteRealm(context.Context, *DeleteRealm
 }
 func (UnimplementedRealmServiceServer) UndeleteRealm(context.Context, *UndeleteRealmRequest) (*UndeleteRealmResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndeleteRealm not implemented")
+}
+func (UnimplementedRealmServiceServer) EndRealmSessions(context.Context, *EndRealmSessionsRequest) (*EndRealmSessionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndRealmSessions not implemented")
 }
 func (UnimplementedRealmServiceServer) SetMirror(context.Context, *SetMirrorRequest) (*SetMirrorResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetMirror not implemented")
@@ -332,6 +352,24 @@ func _RealmService_UndeleteRealm_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RealmService_EndRealmSessions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndRealmSessionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RealmServiceServer).EndRealmSessions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RealmService_EndRealmSessions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RealmServiceServer).EndRealmSessions(ctx, req.(*EndRealmSessionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _RealmService_SetMirror_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetMirrorRequest)
 	if err := dec(in); err != nil {
@@ -380,6 +418,10 @@ var RealmService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UndeleteRealm",
 			Handler:    _RealmService_UndeleteRealm_Handler,
+		},
+		{
+			MethodName: "EndRealmSessions",
+			Handler:    _RealmService_EndRealmSessions_Handler,
 		},
 		{
 			MethodName: "SetMirror",

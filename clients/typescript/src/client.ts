@@ -20,6 +20,7 @@ import * as v1 from "./gen/v1.js";
 import { Items } from "./items.js";
 import { Logins } from "./logins.js";
 import { warn } from "./observe.js";
+import { Sessions } from "./sessions.js";
 import { Transaction } from "./transaction.js";
 import { keyOf } from "./values.js";
 
@@ -49,6 +50,11 @@ export class Client {
     this.credentials = new Credentials(this, this.#caller);
     this.codes = new Codes(this);
     this.consents = new Consents(this);
+  }
+
+  /** The sessions of a collection that is declared with `--sessions`. */
+  sessions(collection: string): Sessions {
+    return new Sessions(this, collection);
   }
 
   /** Collects conditions and changes in up to 25 accounts. `commit` makes all or none. */

@@ -3,12 +3,19 @@
 import type { Caller } from "./caller.js";
 import { Call, type Options } from "./calls.js";
 import type { Client } from "./client.js";
+import { check } from "./config.js";
 import { credentialOf, Factor, fieldOf, type StoredCredential } from "./factors.js";
 import * as v1 from "./gen/v1.js";
+import type { LoginRecord } from "./logins.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
 import type { Secret } from "./secrets.js";
 
 const { method } = v1.CredentialService;
+
+interface Keep {
+  /** From `sessions.kept(token)`. The change ends all other sessions of the account. */
+  keep?: v1.KeptSession;
+}
 
 /** Holdfast stores credentials. The application hashes passwords and checks them. */
 export class Credentials {
@@ -34,16 +41,35 @@ export class Credentials {
     return added.credential?.credentialId ?? (call.request as v1.AddCredentialRequest).requestId;
   }
 
-  /** Replaces a credential unless it has changed, as for a rehash. Record the login first. */
+  /** Replaces a credential unless it has changed. */
   async replace(
     id: string,
     old: StoredCredential,
     factor: Factor,
-    options: Options = {},
+    { keep, ...options }: Options & Keep = {},
   ): Promise<void> {
     const { id: credentialId, etag, displayName } = old;
     const credential = { displayName, value: fieldOf(factor) };
     const request = { name: this.#client.name(id), credentialId, etag, credential };
+    await this.#client.call(method.replaceCredential, { ...request, keptSession: keep }, options);
+  }
+
+  /**
+   * Stores another hash of the record's password, unless that has changed. It ends no session and
+   * no code, once the upgrade to 0.6.0 is final. Record the login first, because this changes the
+   * etag.
+   */
+  async rehash(record: LoginRecord, hash: Secret | string, options: Options = {}): Promise<void> {
+    check(record.password, "the login record has no password");
+    const { id: credentialId, etag, displayName } = record.password;
+    const request = {
+      name: this.#client.name(record.accountId),
+      credentialId,
+      etag,
+      credential: { displayName, value: fieldOf(Factor.password(hash)) },
+      // A cluster that gives no stamp would refuse it.
+      samePassword: Boolean(record.sessionStamp),
+    };
     await this.#client.call(method.replaceCredential, request, options);
   }
 
@@ -57,8 +83,12 @@ export class Credentials {
     await this.#client.call(method.replaceCredential, request, options);
   }
 
-  async revoke(id: string, credentialId: string, options: Options = {}): Promise<void> {
-    const request = { name: this.#client.name(id), credentialId };
+  async revoke(
+    id: string,
+    credentialId: string,
+    { keep, ...options }: Options & Keep = {},
+  ): Promise<void> {
+    const request = { name: this.#client.name(id), credentialId, keptSession: keep };
     await this.#client.call(method.revokeCredential, request, options);
   }
 
@@ -73,7 +103,7 @@ export class Credentials {
   async setPassword(
     id: string,
     hash: Secret | string,
-    { context, signal }: RoundOptions = {},
+    { context, signal, keep }: RoundOptions & Keep = {},
   ): Promise<void> {
     const conflicts = ["CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND"];
     const again = againAfter(conflicts, this.#client.config, signal);
@@ -81,7 +111,7 @@ export class Credentials {
     for (;;) {
       const old = (await this.list(id, { signal })).find((one) => one.factor?.kind === "password");
       try {
-        if (old) await this.replace(id, { ...old, etag: "" }, password, { context, signal });
+        if (old) await this.replace(id, { ...old, etag: "" }, password, { context, signal, keep });
         else await this.add(id, password, { context, signal });
         return;
       } catch (error) {

@@ -44,6 +44,13 @@ export {
 } from "./logins.js";
 export type { Attempt } from "./observe.js";
 export { hideSecrets, Secret } from "./secrets.js";
+export type {
+  BeginOptions,
+  BegunSession,
+  CheckedSession,
+  CheckOptions,
+  Sessions,
+} from "./sessions.js";
 export {
   NEW_ACCOUNT,
   type Returned,

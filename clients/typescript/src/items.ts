@@ -70,18 +70,24 @@ export class Items {
   /**
    * Stores a Uint8Array or an ArrayBuffer as it is, and any other value as JSON. Returns the new
    * etag. A value that JSON cannot keep is refused. The item expires as this call or the collection
-   * says, whatever expiry it had before.
+   * says, whatever expiry it had before. A new session needs its login record's `sessionStamp`.
    */
   async put(
     accountId: string,
     collection: string,
     key: string,
     value: unknown,
-    given: Conditional & Expiry & { ifAbsent?: boolean } = {},
+    given: Conditional & Expiry & { ifAbsent?: boolean; sessionStamp?: string } = {},
   ): Promise<string> {
-    const { ttlMs, expireTime, etag, ifAbsent, ...options } = optionsOf(given);
+    const { ttlMs, expireTime, etag, ifAbsent, sessionStamp, ...options } = optionsOf(given);
     const write = this.#client.transaction();
-    write.put(accountId, collection, key, value, { ttlMs, expireTime, etag, ifAbsent });
+    write.put(accountId, collection, key, value, {
+      ttlMs,
+      expireTime,
+      etag,
+      ifAbsent,
+      sessionStamp,
+    });
     return (await write.commit(options)).itemEtags.get(accountId) ?? "";
   }
 

@@ -39,6 +39,8 @@ export interface LoginOptions extends Options {
 export interface CompleteLoginOptions extends Options, Expiry {
   /** The password that matched beside another factor. The call fails if it has changed. */
   password?: StoredCredential<Password>;
+  /** That of the login record. A collection of sessions needs it. */
+  sessionStamp?: string;
 }
 
 export interface LastLogins {
@@ -71,6 +73,8 @@ export interface LoginRecord extends LoginOutcome {
   readonly identifierVerified: boolean;
   readonly mergedInto: string | undefined;
   readonly account: Account | undefined;
+  /** Changes whenever the account's sessions end. Empty until the upgrade to 0.6.0 is final. */
+  readonly sessionStamp?: string;
   readonly credentials: StoredCredential[];
   readonly password: StoredCredential<Password> | undefined;
   readonly passkeys: StoredCredential<Passkey>[];
@@ -167,7 +171,7 @@ export class Logins {
     collection: string,
     key: string,
     value: unknown,
-    { password, ttlMs, expireTime, ...options }: CompleteLoginOptions = {},
+    { password, sessionStamp, ttlMs, expireTime, ...options }: CompleteLoginOptions = {},
   ): Promise<CompletedLogin> {
     const { method, used }: Proof =
       typeof proof === "string" ? { method: proof, used: undefined } : proof;
@@ -179,7 +183,7 @@ export class Logins {
       ...(used?.case === "password"
         ? { password: used.value }
         : { used, password: password && use(password) }),
-      session: { collection, key: keyOf(key), value: contentOf(value), ...expiry },
+      session: { collection, key: keyOf(key), value: contentOf(value), sessionStamp, ...expiry },
     };
     const done = await this.#client.call(completeLogin, request, options);
     const sessionExpireTime = dateOf(done.sessionExpireTime);
@@ -196,17 +200,20 @@ export class Logins {
     who: Partial<Omit<v1.GetLoginRecordRequest, keyof Message>>,
     { only, withAccount, ...options }: LoginOptions,
   ): Found {
-    const paths = Array.isArray(withAccount)
-      ? [...new Set(["account_id", "state", ...withAccount])]
-      : ["*"];
     const request = {
       ...who,
       parent: this.#client.realm,
       credentialKinds: only ?? ALL_KINDS,
-      readMask: withAccount ? { paths } : undefined,
+      readMask: maskOf(withAccount),
     };
     return recordOf(await this.#client.call(getLoginRecord, request, options));
   }
+}
+
+/** The read mask for the option `withAccount`. */
+export function maskOf(withAccount: LoginOptions["withAccount"]) {
+  if (!Array.isArray(withAccount)) return withAccount ? { paths: ["*"] } : undefined;
+  return { paths: [...new Set(["account_id", "state", ...withAccount])] };
 }
 
 function outcomeOf({ state, activity }: Pick<v1.RecordLoginResponse, "state" | "activity">) {
@@ -236,6 +243,7 @@ function recordOf(response: v1.GetLoginRecordResponse): LoginRecord {
     identifierVerified: verification === v1.VerificationState.VERIFIED,
     mergedInto: idOf(response.mergedInto) || undefined,
     account: response.account && accountOf(response.account),
+    sessionStamp: response.sessionStamp,
     credentials,
     password: all<Password>("password")[0],
     passkeys: all<Passkey>("passkey"),

@@ -53,6 +53,7 @@ const HIDDEN_IN_JSON = new Set(
     "AccountSecrets",
     "BatchRequest",
     "BatchResponse",
+    "KeptSession",
     "LoginSession",
     "LookupItemResponse",
     "UpdateItemRequest",

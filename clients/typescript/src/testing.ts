@@ -17,6 +17,8 @@ export interface TestRealm {
   uniqueKeys?: string[];
   /** Collections that the realm owns. Their items need no account and no expiry. */
   realmCollections?: string[];
+  /** Collections of sessions, which last for an hour by default. */
+  sessions?: string[];
   purposes?: string[];
 }
 
@@ -60,7 +62,13 @@ export function testNode(): Promise<TestNode> {
  */
 export async function testClient(
   test: { after(cleanUp: () => Promise<void>): void },
-  { collections = [], uniqueKeys = [], realmCollections = [], purposes = [] }: TestRealm = {},
+  {
+    collections = [],
+    uniqueKeys = [],
+    realmCollections = [],
+    sessions = [],
+    purposes = [],
+  }: TestRealm = {},
 ): Promise<Client> {
   const realm = `test-${randomBytes(8).toString("hex")}`;
   const config = { ...(await testNode()).config, realm };
@@ -72,6 +80,7 @@ export async function testClient(
       ...each(collections),
       ...each(uniqueKeys, { uniqueKeys: true }),
       ...each(realmCollections, { owner: v1.CollectionOwner.REALM, noPersonalData: true }),
+      ...each(sessions, { sessions: true, defaultTtl: { seconds: 3600n } }),
     },
     purposes: each(purposes),
   };

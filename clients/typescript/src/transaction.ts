@@ -61,10 +61,10 @@ export class Transaction {
     collection: string,
     key: string,
     value: unknown,
-    given: Terms & { ifAbsent?: boolean } = {},
+    given: Terms & { ifAbsent?: boolean; sessionStamp?: string } = {},
   ): this {
-    const { ifAbsent, ...terms } = optionsOf(given);
-    this.#write([accountId, collection, key], contentOf(value), terms);
+    const { ifAbsent, sessionStamp, ...terms } = optionsOf(given);
+    this.#write([accountId, collection, key], contentOf(value), terms, sessionStamp);
     return ifAbsent ? this.requireAbsent(accountId, collection, key) : this;
   }
 
@@ -229,12 +229,18 @@ export class Transaction {
     return this;
   }
 
-  #write(at: At, change: Change, terms: Terms): this {
+  #write(at: At, change: Change, terms: Terms, sessionStamp?: string): this {
     const { etag, ttlMs, expireTime, ...rest } = optionsOf(terms);
     // A misspelled condition or bound would be none.
     check(Object.keys(rest).length === 0, `this step has no option ${Object.keys(rest)}`);
     const [accountId, collection, key] = at;
-    const write = { collection, key: keyOf(key), change, ...expiryOf({ ttlMs, expireTime }) };
+    const write = {
+      collection,
+      key: keyOf(key),
+      change,
+      sessionStamp,
+      ...expiryOf({ ttlMs, expireTime }),
+    };
     this.#part(accountId).writes.push(create(v1.ItemWriteSchema, write));
     return etag === undefined ? this : this.requireEtag(...at, etag);
   }

@@ -7,7 +7,7 @@ the typed calls, pages and the watch on top, and `_blocking` runs that in a back
 
 from . import v1
 from ._async import AsyncClient
-from ._blocking import Client, Transaction
+from ._blocking import Client, Sessions, Transaction
 from ._calls import new_request_id
 from ._codes import Code
 from ._config import Config
@@ -29,6 +29,7 @@ from ._json import JsonText
 from ._logins import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof
 from ._observe import Attempt
 from ._secrets import Secret
+from ._sessions import AsyncSessions, BegunSession, CheckedSession
 from ._transaction import NEW_ACCOUNT, AsyncTransaction, TransactionResult
 from ._values import Account, Item, OwnedItem, Value
 
@@ -39,8 +40,11 @@ __all__ = [
     "Account",
     "AlreadyExistsError",
     "AsyncClient",
+    "AsyncSessions",
     "AsyncTransaction",
     "Attempt",
+    "BegunSession",
+    "CheckedSession",
     "Client",
     "Code",
     "CompletedLogin",
@@ -67,6 +71,7 @@ __all__ = [
     "RecoveryCode",
     "RecoveryCodes",
     "Secret",
+    "Sessions",
     "StoredCredential",
     "Totp",
     "Transaction",

@@ -23,6 +23,7 @@ from ._errors import HoldfastError, invalid
 from ._items import AsyncItems
 from ._logins import AsyncLogins
 from ._observe import log
+from ._sessions import AsyncSessions
 from ._transaction import AsyncTransaction
 from ._values import key_of
 
@@ -46,6 +47,10 @@ class AsyncClient:
         self.codes = AsyncCodes(self)
         self.consents = AsyncConsents(self)
         self._pid, self._own_caller = os.getpid(), Caller(self.config)
+
+    def sessions(self, collection: str) -> AsyncSessions:
+        """The sessions of a collection that is declared with `--sessions`."""
+        return AsyncSessions(self, collection)
 
     def transaction(self) -> AsyncTransaction:
         """Collects conditions and changes in up to 25 accounts. `commit` makes all or none."""

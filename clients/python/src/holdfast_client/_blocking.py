@@ -19,6 +19,8 @@ from ._credentials import AsyncCredentials
 from ._items import AsyncItems, ItemUpdate
 from ._logins import AsyncLogins
 from ._observe import current_trace, given_trace
+from ._secrets import Secret
+from ._sessions import AsyncSessions
 from ._transaction import Steps, TransactionResult
 from ._values import Account, Item
 
@@ -159,9 +161,26 @@ class Logins(_Blocking):
     failed = _blocking(AsyncLogins.failed)
 
 
+class Sessions(_Blocking):
+    """The sessions of one collection. A token may be any text, or None for a missing cookie."""
+
+    _inner: AsyncSessions
+
+    begin = _blocking(AsyncSessions.begin)
+    check = _blocking(AsyncSessions.check)
+    extend = _blocking(AsyncSessions.extend)
+    end = _blocking(AsyncSessions.end)
+    end_everywhere = _blocking(AsyncSessions.end_everywhere)
+
+    def kept(self, token: Secret | str | None) -> v1.KeptSession:
+        """Names the session for the option `keep` of a change of credentials. It makes no call."""
+        return self._inner.kept(token)
+
+
 class Credentials(_Blocking):
     add = _blocking(AsyncCredentials.add)
     replace = _blocking(AsyncCredentials.replace)
+    rehash = _blocking(AsyncCredentials.rehash)
     rename = _blocking(AsyncCredentials.rename)
     revoke = _blocking(AsyncCredentials.revoke)
     list = _blocking(AsyncCredentials.list)
@@ -206,6 +225,10 @@ class Client(_Blocking):
         self.credentials = Credentials(inner.credentials, self.config)
         self.codes = Codes(inner.codes, self.config)
         self.consents = Consents(inner.consents, self.config)
+
+    def sessions(self, collection: str) -> Sessions:
+        """The sessions of a collection that is declared with `--sessions`."""
+        return Sessions(self._inner.sessions(collection), self.config)
 
     def transaction(self) -> Transaction:
         """Collects conditions and changes in up to 25 accounts. `commit` makes all or none."""

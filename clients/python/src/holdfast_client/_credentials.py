@@ -1,17 +1,21 @@
 """The typed calls that manage credentials."""
 
-from typing import Unpack
+from typing import Any, Unpack
 
 from . import v1
 from ._calls import Call, Options
 from ._errors import HoldfastError
 from ._factors import Factor, Password, StoredCredential, credential_of, message_of
+from ._logins import LoginRecord
 from ._secrets import Secret
 from ._typed import Rounds, Typed
 
 
 class AsyncCredentials(Typed):
-    """Holdfast stores credentials. The application hashes passwords and checks them."""
+    """Holdfast stores credentials. The application hashes passwords and checks them.
+
+    Replacing or revoking one ends the account's sessions, except for `keep=sessions.kept(token)`.
+    """
 
     async def add(
         self, id: str, factor: Factor, *, display_name: str = "", **options: Unpack[Options]
@@ -25,10 +29,32 @@ class AsyncCredentials(Typed):
         return str(response.credential.credential_id or call.request.request_id)
 
     async def replace(
-        self, id: str, old: StoredCredential[Factor], factor: Factor, **options: Unpack[Options]
+        self,
+        id: str,
+        old: StoredCredential[Factor],
+        factor: Factor,
+        *,
+        keep: v1.KeptSession | None = None,
+        **options: Unpack[Options],
     ) -> None:
-        """Replaces a credential unless it has changed, as for a rehash. Record the login first."""
-        await self._replace(id, old.id, old.etag, message_of(factor, old.display_name), options)
+        """Replaces a credential unless it has changed."""
+        new = message_of(factor, old.display_name)
+        await self._replace(id, old.id, old.etag, new, options, kept_session=keep)
+
+    async def rehash(
+        self, record: LoginRecord, hash: Secret | str, **options: Unpack[Options]
+    ) -> None:
+        """Stores another hash of the record's password, unless that has changed.
+
+        It ends no session and no code, once the upgrade to 0.6.0 is final. Record the login first,
+        because this changes the etag.
+        """
+        if not (old := record.password):
+            raise ValueError("the login record has no password")
+        new = message_of(Password(hash), old.display_name)
+        # A cluster that gives no stamp would refuse `same_password`.
+        same = bool(record.session_stamp)
+        await self._replace(record.account_id, old.id, old.etag, new, options, same_password=same)
 
     async def rename(
         self, id: str, credential_id: str, display_name: str, **options: Unpack[Options]
@@ -37,9 +63,16 @@ class AsyncCredentials(Typed):
             id, credential_id, "", v1.Credential(display_name=display_name), options
         )
 
-    async def revoke(self, id: str, credential_id: str, **options: Unpack[Options]) -> None:
+    async def revoke(
+        self,
+        id: str,
+        credential_id: str,
+        *,
+        keep: v1.KeptSession | None = None,
+        **options: Unpack[Options],
+    ) -> None:
         request = v1.RevokeCredentialRequest(
-            name=self._client.name(id), credential_id=credential_id
+            name=self._client.name(id), credential_id=credential_id, kept_session=keep
         )
         await self._client.call(request, **options)
 
@@ -52,7 +85,12 @@ class AsyncCredentials(Typed):
         return [credential_of(one) for one in response.credentials]
 
     async def set_password(
-        self, id: str, hash: Secret | str, *, context: v1.RequestContext | None = None
+        self,
+        id: str,
+        hash: Secret | str,
+        *,
+        keep: v1.KeptSession | None = None,
+        context: v1.RequestContext | None = None,
     ) -> None:
         """Adds the hash of a password, or replaces the one that the account has."""
         rounds, password = Rounds(self._client, context), Password(hash)
@@ -61,7 +99,7 @@ class AsyncCredentials(Typed):
             try:
                 if old:
                     new = message_of(password, old[0].display_name)
-                    await self._replace(id, old[0].id, "", new, rounds.options)
+                    await self._replace(id, old[0].id, "", new, rounds.options, kept_session=keep)
                 else:
                     await self.add(id, password, **rounds.options)
                 return
@@ -69,9 +107,19 @@ class AsyncCredentials(Typed):
                 await rounds.again_after(error, "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND")
 
     async def _replace(
-        self, id: str, credential_id: str, etag: str, new: v1.Credential, options: Options
+        self,
+        id: str,
+        credential_id: str,
+        etag: str,
+        new: v1.Credential,
+        options: Options,
+        **more: Any,
     ) -> None:
         request = v1.ReplaceCredentialRequest(
-            name=self._client.name(id), credential_id=credential_id, etag=etag, credential=new
+            name=self._client.name(id),
+            credential_id=credential_id,
+            etag=etag,
+            credential=new,
+            **more,
         )
         await self._client.call(request, **options)

@@ -50,12 +50,13 @@ class AsyncItems(Typed):
         expire_time: datetime | None = None,
         etag: str | None = None,
         if_absent: bool = False,
+        session_stamp: str = "",
         **options: Unpack[Options],
     ) -> str:
         """Stores bytes as they are, and any other value as JSON. Returns the new etag.
 
         A value that JSON cannot keep is refused. The item expires as this call or the collection
-        says, whatever expiry it had before.
+        says, whatever expiry it had before. A new session needs its login record's `session_stamp`.
         """
         write = self._client.transaction()
         write.put(
@@ -67,6 +68,7 @@ class AsyncItems(Typed):
             expire_time=expire_time,
             etag=etag,
             if_absent=if_absent,
+            session_stamp=session_stamp,
         )
         return (await write.commit(**options)).item_etags[account_id]
 

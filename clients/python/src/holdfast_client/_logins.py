@@ -81,6 +81,8 @@ class LoginRecord(LoginOutcome):
     merged_into: str | None
     credentials: list[StoredCredential[Factor | None]]
     account: Account | None
+    session_stamp: str = ""
+    """Changes whenever the account's sessions end. Empty until the upgrade to 0.6.0 is final."""
 
     @property
     def password(self) -> StoredCredential[Password] | None:
@@ -136,6 +138,13 @@ class Proof:
         return cls("passkey", used, sign_count=sign_count, **flags)
 
 
+def paths_of(with_account: bool | Sequence[str]) -> list[str]:
+    """The read mask for the option `with_account`."""
+    if isinstance(with_account, bool):
+        return ["*"]
+    return list({"account_id", "state", *with_account})
+
+
 def _fields_of(proof: Proof | str) -> dict[str, Any]:
     if isinstance(proof, str):
         return {"method": proof}
@@ -188,16 +197,18 @@ class AsyncLogins(Typed):
         password: StoredCredential[Password] | None = None,
         ttl: timedelta | None = None,
         expire_time: datetime | None = None,
+        session_stamp: str = "",
         **options: Unpack[Options],
     ) -> CompletedLogin:
         """Records a login like `succeeded`, and stores its session like `items.put`, as one change.
 
         `password` is the one that matched beside another factor. The call fails if it has changed.
         It fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED
-        at a node before release 0.5.0.
+        at a node before release 0.5.0. A collection of sessions needs the record's `session_stamp`.
         """
         beside = _fields_of(Proof.password(password)) if password else {}
         session = content_of(value) | expiry_of(ttl, expire_time)
+        session["session_stamp"] = session_stamp
         request = v1.CompleteLoginRequest(
             name=self._client.name(id),
             result=v1.LOGIN_RESULT_SUCCESS,
@@ -226,9 +237,7 @@ class AsyncLogins(Typed):
         kinds = _ALL_KINDS if (only := options.pop("only", None)) is None else only
         request = v1.GetLoginRecordRequest(parent=self._client.realm, credential_kinds=kinds, **who)
         if fields := options.pop("with_account", False):
-            request.read_mask.paths.extend(
-                ["*"] if fields is True else {"account_id", "state", *fields}
-            )
+            request.read_mask.paths.extend(paths_of(fields))
         response = await found(self._client.call(request, **cast(Options, options)), typed)
         if not response:
             return None
@@ -242,4 +251,5 @@ class AsyncLogins(Typed):
             id_of(response.merged_into) or None,
             [credential_of(one) for one in response.credentials],
             Account.of(response.account) if response.HasField("account") else None,
+            response.session_stamp,
         )

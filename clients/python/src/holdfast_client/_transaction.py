@@ -54,9 +54,10 @@ class Steps:
         expire_time: datetime | None = None,
         etag: str | None = None,
         if_absent: bool = False,
+        session_stamp: str = "",
     ) -> Self:
         fields = content_of(value) | expiry_of(ttl, expire_time)
-        self._write(account_id, collection, key, etag, **fields)
+        self._write(account_id, collection, key, etag, session_stamp=session_stamp, **fields)
         return self.require_absent(account_id, collection, key) if if_absent else self
 
     def replace(

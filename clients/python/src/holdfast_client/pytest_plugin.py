@@ -13,6 +13,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "holdfast_collections(*names): the collections of the realm",
         "holdfast_unique_keys(*names): its collections with unique keys",
         "holdfast_realm_collections(*names): its collections of items without an account",
+        "holdfast_sessions(*names): its collections of sessions",
         "holdfast_purposes(*names): its purposes of consent",
     ):
         config.addinivalue_line("markers", mark)
@@ -30,7 +31,7 @@ def holdfast_config(holdfast_node: Node, request: pytest.FixtureRequest) -> Iter
     """The settings for this test's realm, for an AsyncClient or for the code under test."""
     names = {
         kind: [name for mark in request.node.iter_markers(f"holdfast_{kind}") for name in mark.args]
-        for kind in ("collections", "unique_keys", "realm_collections", "purposes")
+        for kind in ("collections", "unique_keys", "realm_collections", "sessions", "purposes")
     }
     with holdfast_node.realm(**names) as config:
         yield config

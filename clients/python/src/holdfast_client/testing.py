@@ -44,19 +44,23 @@ class Node:
         *,
         unique_keys: Iterable[str] = (),
         realm_collections: Iterable[str] = (),
+        sessions: Iterable[str] = (),
         purposes: Iterable[str] = (),
     ) -> Iterator[Config]:
         """Creates an empty realm with these collections of items, and deletes it afterwards.
 
         `unique_keys` names collections whose keys lead to their accounts. The realm owns those in
-        `realm_collections`, whose items need no account and no expiry.
+        `realm_collections`, whose items need no account and no expiry. Those in `sessions` have
+        sessions, which last for an hour by default.
         """
         realm = f"test-{secrets.token_hex(8)}"
         own = v1.Collection(owner=v1.COLLECTION_OWNER_REALM, no_personal_data=True)
+        hourly = v1.Collection(sessions=True, default_ttl=timedelta(hours=1))
         rules = v1.RealmConfig(
             collections={name: v1.Collection() for name in collections}
             | {name: v1.Collection(unique_keys=True) for name in unique_keys}
-            | dict.fromkeys(realm_collections, own),
+            | dict.fromkeys(realm_collections, own)
+            | dict.fromkeys(sessions, hourly),
             purposes={name: v1.Purpose() for name in purposes},
         )
         new = v1.Realm(name=f"realms/{realm}", config=rules)

@@ -3,6 +3,7 @@ package dev.holdfast;
 import dev.holdfast.v1.AddCredentialRequest;
 import dev.holdfast.v1.Credential;
 import dev.holdfast.v1.CredentialServiceGrpc;
+import dev.holdfast.v1.KeptSession;
 import dev.holdfast.v1.ListCredentialsRequest;
 import dev.holdfast.v1.ReplaceCredentialRequest;
 import dev.holdfast.v1.RevokeCredentialRequest;
@@ -14,8 +15,27 @@ import java.util.concurrent.CompletableFuture;
 public final class Credentials {
   private final Holdfast holdfast;
 
+  /** Null: no session stays. */
+  private final KeptSession kept;
+
   Credentials(Holdfast holdfast) {
+    this(holdfast, null);
+  }
+
+  private Credentials(Holdfast holdfast, KeptSession kept) {
     this.holdfast = holdfast;
+    this.kept = kept;
+  }
+
+  /**
+   * The same for a person who changes their own credentials. Replacing or revoking one ends all
+   * sessions of the account except this one.
+   */
+  public Credentials keeping(Sessions sessions, String token) {
+    if (!sessions.holdfast.realmName().equals(holdfast.realmName())) {
+      throw new IllegalArgumentException("the sessions must belong to " + holdfast.realmName());
+    }
+    return new Credentials(holdfast, sessions.kept(token));
   }
 
   /** Adds a credential, and returns its ID. That is empty if a late retry finds it revoked. */
@@ -38,10 +58,7 @@ public final class Credentials {
     return adding(accountId, displayName, factor).handOver();
   }
 
-  /**
-   * Replaces a credential unless it has changed since it was read. So a new hash of the old
-   * password never replaces a new password. Record the login first, because this changes the etag.
-   */
+  /** Replaces a credential unless it has changed since it was read. */
   public <F extends Factor> void replace(String accountId, StoredCredential<F> old, F next) {
     replacing(accountId, old, next).await();
   }
@@ -50,6 +67,20 @@ public final class Credentials {
   public <F extends Factor> CompletableFuture<Void> replaceAsync(
       String accountId, StoredCredential<F> old, F next) {
     return replacing(accountId, old, next).handOver();
+  }
+
+  /**
+   * Stores another hash of the record's password, unless that has changed. It ends no session and
+   * no code, once the upgrade to 0.6.0 is final. Record the login first, because this changes the
+   * etag.
+   */
+  public void rehash(LoginRecord login, String hash) {
+    rehashing(login, hash).await();
+  }
+
+  /** As {@link #rehash}, without blocking. */
+  public CompletableFuture<Void> rehashAsync(LoginRecord login, String hash) {
+    return rehashing(login, hash).handOver();
   }
 
   /** Sets the hash of the password, whether or not the account has one. */
@@ -110,7 +141,7 @@ public final class Credentials {
         Set.of("ETAG_MISMATCH", "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND"),
         client -> client.credentials().listing(accountId),
         (client, all) -> {
-          Credentials credentials = client.get().credentials();
+          Credentials credentials = new Credentials(client.get(), kept);
           for (StoredCredential<?> old : all) {
             if (old.factor() instanceof Factor.Password) {
               return credentials.replacing(accountId, old, password);
@@ -121,21 +152,38 @@ public final class Credentials {
   }
 
   private Pending<Void> renaming(String accountId, String id, String displayName) {
-    return replacing(
-        accountId, id, "", Credential.newBuilder().setDisplayName(displayName).build());
-  }
-
-  private Pending<Void> replacing(String accountId, StoredCredential<?> old, Factor next) {
-    return replacing(accountId, old.id(), old.etag(), Factors.write(old.displayName(), next));
-  }
-
-  private Pending<Void> replacing(String accountId, String id, String etag, Credential next) {
-    var request =
+    return sending(
         ReplaceCredentialRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
             .setCredentialId(id)
-            .setEtag(etag)
-            .setCredential(next);
+            .setCredential(Credential.newBuilder().setDisplayName(displayName)));
+  }
+
+  private Pending<Void> replacing(String accountId, StoredCredential<?> old, Factor next) {
+    var request = replacement(accountId, old, next);
+    return sending(kept == null ? request : request.setKeptSession(kept));
+  }
+
+  private Pending<Void> rehashing(LoginRecord login, String hash) {
+    var old =
+        login
+            .password()
+            .orElseThrow(() -> new IllegalArgumentException("the login record has no password"));
+    var request = replacement(login.accountId(), old, new Factor.Password(hash));
+    // A cluster that gives no stamp would refuse it.
+    return sending(request.setSamePassword(!login.sessionStamp().isEmpty()));
+  }
+
+  private ReplaceCredentialRequest.Builder replacement(
+      String accountId, StoredCredential<?> old, Factor next) {
+    return ReplaceCredentialRequest.newBuilder()
+        .setName(holdfast.accountName(accountId))
+        .setCredentialId(old.id())
+        .setEtag(old.etag())
+        .setCredential(Factors.write(old.displayName(), next));
+  }
+
+  private Pending<Void> sending(ReplaceCredentialRequest.Builder request) {
     return holdfast
         .start(CredentialServiceGrpc.getReplaceCredentialMethod(), request.build(), false)
         .done();
@@ -146,6 +194,9 @@ public final class Credentials {
         RevokeCredentialRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
             .setCredentialId(id);
+    if (kept != null) {
+      request.setKeptSession(kept);
+    }
     return holdfast
         .start(CredentialServiceGrpc.getRevokeCredentialMethod(), request.build(), false)
         .done();

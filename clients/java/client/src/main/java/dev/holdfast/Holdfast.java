@@ -148,6 +148,11 @@ public final class Holdfast implements AutoCloseable {
     return new Items(this, Settings.segment("a collection", collection));
   }
 
+  /** The sessions of a collection that is declared with {@code --sessions}. */
+  public Sessions sessions(String collection) {
+    return new Sessions(items(collection));
+  }
+
   /**
    * Calls a method without streams, such as {@code CredentialServiceGrpc.getRecordLoginMethod()}.
    * An empty {@code request_id} is filled in.
@@ -262,7 +267,11 @@ public final class Holdfast implements AutoCloseable {
       throw new IllegalStateException(
           "this method may send several changes, so it takes no request ID; use a transaction");
     }
-    return with(options.withConsistency(null)).inThisTrace();
+    return linearizable().inThisTrace();
+  }
+
+  Holdfast linearizable() {
+    return with(options.withConsistency(null));
   }
 
   private Holdfast with(Options other) {

@@ -56,15 +56,24 @@ public final class Items {
   /** Has only what is expected. Null without a condition. */
   private final ItemCondition condition;
 
+  /** Empty without one. */
+  private final String stamp;
+
   Items(Holdfast holdfast, String collection) {
-    this(holdfast, collection, ItemWrite.getDefaultInstance(), null);
+    this(holdfast, collection, ItemWrite.getDefaultInstance(), null, "");
   }
 
-  private Items(Holdfast holdfast, String collection, ItemWrite expiry, ItemCondition condition) {
+  private Items(
+      Holdfast holdfast,
+      String collection,
+      ItemWrite expiry,
+      ItemCondition condition,
+      String stamp) {
     this.holdfast = holdfast;
     this.collection = collection;
     this.expiry = expiry;
     this.condition = condition;
+    this.stamp = stamp;
   }
 
   /** The same collection, in which written values and new counters expire after this time. */
@@ -73,19 +82,19 @@ public final class Items {
     if (time != null) {
       after.setTtl(Values.duration(time));
     }
-    return new Items(holdfast, collection, after.build(), condition);
+    return new Items(holdfast, collection, after.build(), condition, stamp);
   }
 
   /** The same collection, in which written values and new counters expire at this time. */
   public Items expiringAt(Instant time) {
     ItemWrite at = ItemWrite.newBuilder().setExpireTime(Values.timestamp(time)).build();
-    return new Items(holdfast, collection, at, condition);
+    return new Items(holdfast, collection, at, condition, stamp);
   }
 
   /** The same collection, in which a put fails with ITEM_EXISTS instead of replacing an item. */
   public Items ifAbsent() {
     return new Items(
-        holdfast, collection, expiry, ItemCondition.newBuilder().setExists(false).build());
+        holdfast, collection, expiry, ItemCondition.newBuilder().setExists(false).build(), stamp);
   }
 
   /** The same collection, in which a write needs an item with this etag. */
@@ -95,7 +104,15 @@ public final class Items {
       throw new IllegalArgumentException("an etag must not be empty");
     }
     return new Items(
-        holdfast, collection, expiry, ItemCondition.newBuilder().setEtag(etag).build());
+        holdfast, collection, expiry, ItemCondition.newBuilder().setEtag(etag).build(), stamp);
+  }
+
+  /**
+   * The same collection, whose puts and logins pass a {@link LoginRecord#sessionStamp}. A new
+   * session needs it.
+   */
+  public Items withSessionStamp(String sessionStamp) {
+    return new Items(holdfast, collection, expiry, condition, sessionStamp);
   }
 
   /** The item. Empty if it or its account does not exist. */
@@ -120,22 +137,22 @@ public final class Items {
 
   /** Stores a JSON text, and returns the item's etag. */
   public String put(String accountId, String key, String json) {
-    return writing(accountId, value(key).setJson(json)).await();
+    return writing(accountId, newValue(key).setJson(json)).await();
   }
 
   /** Stores bytes, and returns the item's etag. */
   public String put(String accountId, String key, byte[] data) {
-    return writing(accountId, value(key).setData(ByteString.copyFrom(data))).await();
+    return writing(accountId, newValue(key).setData(ByteString.copyFrom(data))).await();
   }
 
   /** As {@link #put(String, String, String)}, without blocking. */
   public CompletableFuture<String> putAsync(String accountId, String key, String json) {
-    return writing(accountId, value(key).setJson(json)).handOver();
+    return writing(accountId, newValue(key).setJson(json)).handOver();
   }
 
   /** As {@link #put(String, String, byte[])}, without blocking. */
   public CompletableFuture<String> putAsync(String accountId, String key, byte[] data) {
-    return writing(accountId, value(key).setData(ByteString.copyFrom(data))).handOver();
+    return writing(accountId, newValue(key).setData(ByteString.copyFrom(data))).handOver();
   }
 
   /**
@@ -276,12 +293,18 @@ public final class Items {
     return expiry.toBuilder().setCollection(collection).setKey(key);
   }
 
+  /** Only a put may have the stamp. */
+  ItemWrite.Builder newValue(String key) {
+    return value(key).setSessionStamp(stamp);
+  }
+
   /** A login's session with the expiry of this view. */
   LoginSession.Builder session(String key) {
     if (condition != null) {
       throw new IllegalStateException("the session of a login takes no condition");
     }
-    var session = LoginSession.newBuilder().setCollection(collection).setKey(key);
+    var session =
+        LoginSession.newBuilder().setCollection(collection).setKey(key).setSessionStamp(stamp);
     if (expiry.hasTtl()) {
       session.setTtl(expiry.getTtl());
     } else if (expiry.hasExpireTime()) {
@@ -365,7 +388,7 @@ public final class Items {
         .map(IncrementItemResponse::getValue);
   }
 
-  private UpdateItemRequest.Builder change(String accountId, String key) {
+  UpdateItemRequest.Builder change(String accountId, String key) {
     var request = UpdateItemRequest.newBuilder().setName(name(accountId, key)).setEtag(etag());
     if (expiry.hasTtl()) {
       request.setTtl(expiry.getTtl());
@@ -375,7 +398,7 @@ public final class Items {
     return request;
   }
 
-  private Pending<Optional<String>> replacing(UpdateItemRequest.Builder request) {
+  Pending<Optional<String>> replacing(UpdateItemRequest.Builder request) {
     return finding(ItemServiceGrpc.getUpdateItemMethod(), request.build(), request.getName())
         .mapFound(UpdateItemResponse::getEtag);
   }
@@ -409,7 +432,7 @@ public final class Items {
     return holdfast.start(ItemServiceGrpc.getDeleteCollectionMethod(), request, false).done();
   }
 
-  private Pending<Void> deleting(String accountId, String key) {
+  Pending<Void> deleting(String accountId, String key) {
     if (!accountId.equals(ANY_ACCOUNT)) {
       return writing(accountId, deletion(key)).done();
     }

@@ -18,6 +18,8 @@ import java.util.stream.Stream;
  * @param identifierVerified whether the account was found by an identifier that is verified
  * @param mergedInto the ID of the account that has taken over, or null
  * @param account null unless {@link Logins#withAccount} has asked for it
+ * @param sessionStamp changes whenever the account's sessions end. Empty until the upgrade to 0.6.0
+ *     is final
  */
 public record LoginRecord(
     String accountId,
@@ -28,7 +30,32 @@ public record LoginRecord(
     String mergedInto,
     List<StoredCredential<?>> credentials,
     LastLogins activity,
-    Account account) {
+    Account account,
+    String sessionStamp) {
+
+  /** A record without a session stamp. */
+  public LoginRecord(
+      String accountId,
+      AccountState state,
+      List<String> restrictions,
+      String identifier,
+      boolean identifierVerified,
+      String mergedInto,
+      List<StoredCredential<?>> credentials,
+      LastLogins activity,
+      Account account) {
+    this(
+        accountId,
+        state,
+        restrictions,
+        identifier,
+        identifierVerified,
+        mergedInto,
+        credentials,
+        activity,
+        account,
+        "");
+  }
 
   static LoginRecord of(GetLoginRecordResponse found) {
     return new LoginRecord(
@@ -41,7 +68,8 @@ public record LoginRecord(
         Accounts.idIn(found.getMergedInto()),
         StoredCredential.allOf(found.getCredentialsList()),
         LastLogins.of(found.getActivity()),
-        found.hasAccount() ? found.getAccount() : null);
+        found.hasAccount() ? found.getAccount() : null,
+        found.getSessionStamp());
   }
 
   /** Whether the account may be used. */

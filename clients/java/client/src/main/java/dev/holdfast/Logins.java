@@ -50,9 +50,7 @@ public final class Logins {
 
   /** The same, whose records have these fields of the account, or all if none is named. */
   public Logins withAccount(String... fields) {
-    var mask =
-        FieldMask.newBuilder().addAllPaths(fields.length == 0 ? List.of("*") : List.of(fields));
-    return new Logins(holdfast, wanted.toBuilder().setReadMask(mask).build(), time);
+    return new Logins(holdfast, wanted.toBuilder().setReadMask(mask(fields)).build(), time);
   }
 
   /** The same, which records logins that took place at this time instead of now. */
@@ -163,6 +161,12 @@ public final class Logins {
     return recording(accountId, LoginResult.LOGIN_RESULT_FAILURE, by(method)).handOver();
   }
 
+  static FieldMask mask(String... fields) {
+    return FieldMask.newBuilder()
+        .addAllPaths(fields.length == 0 ? List.of("*") : List.of(fields))
+        .build();
+  }
+
   private static RecordLoginRequest.Builder by(String method) {
     return RecordLoginRequest.newBuilder().setMethod(method);
   }
@@ -196,8 +200,7 @@ public final class Logins {
         .map(done -> new LoginOutcome(done.getState(), LastLogins.of(done.getActivity())));
   }
 
-  private Pending<CompletedLogin> completing(
-      String accountId, RecordLoginRequest use, NewSession session) {
+  Pending<CompletedLogin> completing(String accountId, RecordLoginRequest use, NewSession session) {
     if (!session.realmName.equals(holdfast.realmName())) {
       throw new IllegalArgumentException("the items must belong to " + holdfast.realmName());
     }

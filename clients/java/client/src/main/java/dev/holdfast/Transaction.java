@@ -78,12 +78,12 @@ public final class Transaction {
 
   /** Stores a JSON text. */
   public Transaction put(Items items, String accountId, String key, String json) {
-    return write(items, accountId, items.value(key).setJson(json));
+    return write(items, accountId, items.newValue(key).setJson(json));
   }
 
   /** Stores bytes. */
   public Transaction put(Items items, String accountId, String key, byte[] data) {
-    return write(items, accountId, items.value(key).setData(ByteString.copyFrom(data)));
+    return write(items, accountId, items.newValue(key).setData(ByteString.copyFrom(data)));
   }
 
   /**

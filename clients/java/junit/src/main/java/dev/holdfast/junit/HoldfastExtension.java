@@ -41,6 +41,16 @@ public final class HoldfastExtension implements ParameterResolver {
         Collection.newBuilder()
             .setOwner(CollectionOwner.COLLECTION_OWNER_REALM)
             .setNoPersonalData(true);
+    return with(rules, names);
+  }
+
+  /** A copy whose realms also have these collections of sessions, which last an hour by default. */
+  public HoldfastExtension withSessions(String... names) {
+    var hour = Duration.newBuilder().setSeconds(3600);
+    return with(Collection.newBuilder().setSessions(true).setDefaultTtl(hour), names);
+  }
+
+  private HoldfastExtension with(Collection.Builder rules, String... names) {
     HoldfastExtension copy = new HoldfastExtension();
     copy.collections.putAll(collections);
     for (String name : names) {

@@ -1,0 +1,192 @@
+"""Sessions that the store ends."""
+
+import asyncio
+import hashlib
+import re
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from holdfast_client import (
+    AsyncClient,
+    Attempt,
+    Client,
+    Config,
+    FailedPreconditionError,
+    HoldfastError,
+    LoginRecord,
+    Password,
+    Proof,
+    RecoveryCodes,
+    v1,
+)
+
+OLD, NEW = (f"$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHQ$hush{end * 39}" for end in "AE")
+EMAIL = "ada@example.com"
+DAY = timedelta(days=1)
+# All libraries test this pair: the SHA-256 of "abc", from FIPS 180.
+TOKEN, KEY = "abc", "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
+
+pytestmark = pytest.mark.holdfast_sessions("web", "app")
+
+
+@pytest.fixture(autouse=True)
+def ada(holdfast: Client) -> None:
+    holdfast.accounts.create(id="ada", email=EMAIL, display_name="Ada", attributes={"plan": "free"})
+    holdfast.credentials.add("ada", Password(OLD), display_name="first")
+
+
+def read(client: Client) -> LoginRecord:
+    record = client.logins.find_by_id("ada")
+    assert record
+    return record
+
+
+def log_in(client: Client, collection: str = "web") -> str:
+    record = read(client)
+    assert record.password
+    return (
+        client.sessions(collection).begin(record, Proof.password(record.password), 1).token.text()
+    )
+
+
+def test_a_session_begins_is_extended_and_ends(holdfast: Client) -> None:
+    web = holdfast.sessions("web")
+    begun = web.begin(read(holdfast), "google", {"n": 1}, ttl=timedelta(minutes=5))
+    token = begun.token.text()
+    assert re.fullmatch(r"[\w-]{43}", token) and token != log_in(holdfast)
+    session = web.check(token)
+    assert session and (session.account_id, session.account) == ("ada", None)
+    assert session.item.key == hashlib.sha256(token.encode()).hexdigest()
+    assert session.item.value == {"n": 1}
+    assert session.item.expire_time == begun.login.session_expire_time
+    assert session.item.expire_time and session.item.expire_time < datetime.now(UTC) + DAY / 48
+    assert token not in f"{begun} {asdict(begun)} {session} {web} {web.kept(token)}"
+    assert holdfast.sessions("app").check(token) is None
+
+    assert web.extend(token, DAY)
+    session = web.check(begun.token, with_account=["display_name"])
+    assert session and session.account and session.item.value == {"n": 1}
+    assert (session.account.display_name, session.account.attributes) == ("Ada", {})
+    assert session.item.expire_time and session.item.expire_time > datetime.now(UTC) + DAY / 2
+    assert web.extend(token, DAY, value=None)
+    session = web.check(token, with_account=True)
+    assert session and session.item.value is None
+    assert session.account and session.account.attributes == {"plan": "free"}
+
+    web.end(token)
+    web.end(token)
+    assert not web.extend(token, DAY, value=2) and web.check(token) is None
+
+
+def test_each_step_is_one_call_also_with_asyncio(holdfast: Client, holdfast_config: Config) -> None:
+    record = read(holdfast)
+    attempts: list[Attempt] = []
+
+    async def run() -> None:
+        async with AsyncClient(replace(holdfast_config, on_attempt=attempts.append)) as client:
+            web = client.sessions("web")
+            with pytest.raises(FailedPreconditionError, match="upgrade to 0.6.0 is not final"):
+                await web.begin(replace(record, session_stamp=""), "google", 1)
+            token = (await web.begin(record, "google", b"\xff")).token
+            session = await web.check(token, with_account=True)
+            assert session and session.item.value == b"\xff"
+            assert await web.extend(token, DAY)
+            await web.end(token)
+            await web.end_everywhere("ada")
+
+    asyncio.run(run())
+    methods = [one.method.rpartition("/")[2] for one in attempts]
+    assert methods == ["CompleteLogin", "LookupItem", "UpdateItem", "DeleteItem", "EndSessions"]
+
+
+def test_any_cookie_is_no_session(holdfast: Client) -> None:
+    web = holdfast.sessions("web")
+    stolen_key = hashlib.sha256(log_in(holdfast).encode()).hexdigest()
+    for cookie in (None, "", "a/b", "\0", "\ud800", "x" * 5_000_000, stolen_key):
+        assert web.check(cookie) is None and not web.extend(cookie, DAY)
+        web.end(cookie)
+    with pytest.raises(TypeError, match="linearizable"):
+        web.check("", staleness=DAY)
+
+
+def test_the_store_ends_sessions_for_good(holdfast: Client) -> None:
+    web, app, accounts = holdfast.sessions("web"), holdfast.sessions("app"), holdfast.accounts
+    events: list[tuple[Callable[[], object], Callable[[], object]]] = [
+        (lambda: web.end_everywhere("ada"), lambda: None),
+        (lambda: holdfast.credentials.set_password("ada", NEW), lambda: None),
+        (lambda: accounts.restrict("ada", "fraud"), lambda: accounts.unrestrict("ada", "fraud")),
+        (lambda: accounts.delete("ada"), lambda: accounts.undelete("ada")),
+    ]
+    for event in events:
+        before, first, second = read(holdfast), log_in(holdfast), log_in(holdfast, "app")
+        for step in event:
+            step()
+            assert web.check(first) is None and app.check(second) is None
+            assert not web.extend(first, DAY)
+            app.end(second)
+        with pytest.raises(FailedPreconditionError, match="SESSION_STAMP_OUTDATED"):
+            web.begin(before, "google", 1)
+
+
+def test_a_lockout_leaves_a_session_valid(holdfast: Client) -> None:
+    web, token = holdfast.sessions("web"), log_in(holdfast)
+    holdfast.accounts.restrict("ada", "login_failures", DAY)
+    session = web.check(token)
+    assert session and session.account_state == v1.ACCOUNT_STATE_SUSPENDED
+    assert web.extend(token, DAY)
+
+
+@pytest.mark.holdfast_unique_keys("plain")
+def test_other_collections_fail_closed(holdfast: Client) -> None:
+    holdfast.items.put("ada", "plain", KEY, 1)
+    with pytest.raises(FailedPreconditionError, match="plain is not declared with --sessions"):
+        holdfast.sessions("plain").check(TOKEN)
+
+
+def test_puts_and_logins_pass_a_stamp(holdfast: Client) -> None:
+    stamp = read(holdfast).session_stamp
+    with pytest.raises(FailedPreconditionError, match="SESSION_STAMP_MISSING"):
+        holdfast.items.put("ada", "web", KEY, 1)
+    holdfast.items.put("ada", "web", KEY, 1, session_stamp=stamp)
+    holdfast.logins.complete("ada", "google", "app", KEY, 1, session_stamp=stamp)
+    assert holdfast.sessions("web").check(TOKEN) and holdfast.sessions("app").check(TOKEN)
+
+
+def test_a_change_of_credentials_keeps_one_session(holdfast: Client) -> None:
+    web, credentials = holdfast.sessions("web"), holdfast.credentials
+    codes_id = credentials.add("ada", RecoveryCodes.of([OLD]))
+    record = read(holdfast)
+    assert record.password and record.recovery_codes
+    old, code = record.password, Proof.recovery_code(record.recovery_codes, 0)
+    own = web.begin(record, code, 1, password=old).token
+    changes: list[Callable[[], None]] = [
+        lambda: credentials.replace("ada", old, Password(NEW), keep=web.kept(own)),
+        lambda: credentials.set_password("ada", OLD, keep=web.kept(own)),
+        lambda: credentials.revoke("ada", codes_id, keep=web.kept(own)),
+    ]
+    for change in changes:
+        other = log_in(holdfast)
+        change()
+        assert web.check(own) and web.check(other) is None
+
+
+def test_a_rehash_ends_nothing(holdfast: Client) -> None:
+    web, token = holdfast.sessions("web"), log_in(holdfast)
+    code = holdfast.codes.create("ada", v1.CODE_PURPOSE_SET_PASSWORD, EMAIL)
+    before = read(holdfast)
+    holdfast.credentials.rehash(before, NEW)
+    old, new = before.password, read(holdfast).password
+    assert old and new and old.last_use_time and web.check(token)
+    assert (new.factor, new.display_name) == (Password(NEW), "first")
+    assert new.last_use_time == old.last_use_time
+    with pytest.raises(HoldfastError, match="ETAG_MISMATCH"):
+        holdfast.credentials.rehash(before, OLD)
+    holdfast.codes.redeem("ada", v1.CODE_PURPOSE_SET_PASSWORD, code.value, password_hash=OLD)
+
+    # Without a stamp it is a plain replacement, which every release accepts.
+    token = log_in(holdfast)
+    holdfast.credentials.rehash(replace(read(holdfast), session_stamp=""), NEW)
+    assert web.check(token) is None

@@ -1,0 +1,188 @@
+// Sessions that the store ends.
+
+import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { test } from "node:test";
+import { format, inspect } from "node:util";
+import { Client, Factor, Proof, v1 } from "holdfast-client";
+import { testClient } from "holdfast-client/testing";
+
+const OLD = `$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHQ$hush${"A".repeat(39)}`;
+const NEW = OLD.replaceAll("A", "E");
+const DAY_MS = 86_400_000;
+// All libraries test this pair: the SHA-256 of "abc", from FIPS 180.
+const TOKEN = "abc";
+const KEY = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+const email = "ada@example.com";
+
+/** @param {string} text */
+const sha256 = (text) => createHash("sha256").update(text).digest("hex");
+
+/** @param {import("node:test").TestContext} t */
+async function start(t) {
+  const client = await testClient(t, { sessions: ["web", "app"], uniqueKeys: ["plain"] });
+  const attributes = { plan: "free" };
+  await client.accounts.create({ id: "ada", email, displayName: "Ada", attributes });
+  await client.credentials.add("ada", Factor.password(OLD), { displayName: "first" });
+  const read = async () => {
+    const record = await client.logins.findById("ada");
+    assert.ok(record?.password);
+    return { ...record, password: record.password };
+  };
+  const [web, app] = [client.sessions("web"), client.sessions("app")];
+  const logIn = async (sessions = web) => {
+    const record = await read();
+    return (await sessions.begin(record, Proof.password(record.password), 1)).token.text();
+  };
+  return { client, web, app, read, logIn };
+}
+
+test("a session begins, is extended and ends", async (t) => {
+  const { web, app, read, logIn } = await start(t);
+  const begun = await web.begin(await read(), "google", { n: 1 }, { ttlMs: 300_000 });
+  const token = begun.token.text();
+  assert.match(token, /^[\w-]{43}$/);
+  assert.notEqual(token, await logIn());
+  const first = await web.check(token);
+  assert.deepEqual(
+    [first?.accountId, first?.account, first?.item.key, first?.item.value, first?.item.expireTime],
+    ["ada", undefined, sha256(token), { n: 1 }, begun.login.sessionExpireTime],
+  );
+  assert.ok(Number(first?.item.expireTime) < Date.now() + DAY_MS / 48);
+  const all = [begun, first, web, web.kept(token)];
+  assert.ok(!format("%o %j %s", all, all, inspect(all, { depth: null })).includes(token));
+  assert.equal(await app.check(token), undefined);
+
+  assert.equal(await web.extend(token, DAY_MS), true);
+  const second = await web.check(begun.token, { withAccount: ["display_name"] });
+  assert.deepEqual(
+    [second?.item.value, second?.account?.displayName, second?.account?.attributes],
+    [{ n: 1 }, "Ada", {}],
+  );
+  assert.ok(Number(second?.item.expireTime) > Date.now() + DAY_MS / 2);
+  assert.equal(await web.extend(token, DAY_MS, { value: null }), true);
+  const third = await web.check(token, { withAccount: true });
+  assert.deepEqual([third?.item.value, third?.account?.attributes], [null, { plan: "free" }]);
+
+  await web.end(token);
+  await web.end(token);
+  assert.equal(await web.extend(token, DAY_MS, { value: 2 }), false);
+  assert.equal(await web.check(token), undefined);
+});
+
+test("each step is one call", async (t) => {
+  const { client, read } = await start(t);
+  /** @type {string[]} */
+  const methods = [];
+  const counted = new Client({ ...client.config, onAttempt: (one) => methods.push(one.method) });
+  t.after(() => counted.close());
+  const [web, record] = [counted.sessions("web"), await read()];
+  await assert.rejects(web.begin({ ...record, sessionStamp: "" }, "google", 1), /is not final/);
+  const { token } = await web.begin(record, "google", Uint8Array.of(255));
+  assert.deepEqual((await web.check(token, { withAccount: true }))?.item.value, Uint8Array.of(255));
+  await web.extend(token, DAY_MS);
+  await web.end(token);
+  await web.endEverywhere("ada");
+  assert.deepEqual(
+    methods.map((one) => one.split("/").at(-1)),
+    ["CompleteLogin", "LookupItem", "UpdateItem", "DeleteItem", "EndSessions"],
+  );
+});
+
+test("any cookie is no session", async (t) => {
+  const { web, logIn } = await start(t);
+  const stolenKey = sha256(await logIn());
+  for (const cookie of [undefined, null, "", "a/b", "\0", "\ud800", "x".repeat(5e6), stolenKey]) {
+    assert.equal(await web.check(cookie), undefined);
+    assert.equal(await web.extend(cookie, DAY_MS), false);
+    await web.end(cookie);
+  }
+  // @ts-expect-error: JavaScript can pass it all the same.
+  await assert.rejects(web.check("", { stalenessMs: 0 }), /linearizable/);
+});
+
+test("the store ends sessions for good", async (t) => {
+  const { client, web, app, read, logIn } = await start(t);
+  const { accounts, credentials } = client;
+  for (const event of [
+    [() => web.endEverywhere("ada")],
+    [() => credentials.setPassword("ada", NEW)],
+    [() => accounts.restrict("ada", "fraud"), () => accounts.unrestrict("ada", "fraud")],
+    [() => accounts.delete("ada"), () => accounts.undelete("ada")],
+  ]) {
+    const [before, first, second] = [await read(), await logIn(), await logIn(app)];
+    for (const step of event) {
+      await step();
+      assert.deepEqual([await web.check(first), await app.check(second)], [undefined, undefined]);
+      assert.equal(await web.extend(first, DAY_MS), false);
+      await app.end(second);
+    }
+    await assert.rejects(web.begin(before, "google", 1), /SESSION_STAMP_OUTDATED/);
+  }
+});
+
+test("a lockout leaves a session valid", async (t) => {
+  const { client, web, logIn } = await start(t);
+  const token = await logIn();
+  await client.accounts.restrict("ada", "login_failures", { lengthMs: DAY_MS });
+  assert.equal((await web.check(token))?.accountState, v1.AccountState.SUSPENDED);
+  assert.equal(await web.extend(token, DAY_MS), true);
+});
+
+test("other collections fail closed", async (t) => {
+  const { client } = await start(t);
+  await client.items.put("ada", "plain", KEY, 1);
+  await assert.rejects(client.sessions("plain").check(TOKEN), /not declared with --sessions/);
+});
+
+test("puts and logins pass a stamp", async (t) => {
+  const { client, web, app, read } = await start(t);
+  const { sessionStamp } = await read();
+  await assert.rejects(client.items.put("ada", "web", KEY, 1), /SESSION_STAMP_MISSING/);
+  await client.items.put("ada", "web", KEY, 1, { sessionStamp });
+  await client.logins.complete("ada", "google", "app", KEY, 1, { sessionStamp });
+  assert.ok((await web.check(TOKEN)) && (await app.check(TOKEN)));
+});
+
+test("a change of credentials keeps one session", async (t) => {
+  const { client, web, read, logIn } = await start(t);
+  const { credentials } = client;
+  const codesId = await credentials.add("ada", Factor.recoveryCodes([OLD]));
+  const record = await read();
+  const { password, recoveryCodes } = record;
+  assert.ok(recoveryCodes);
+  const { token } = await web.begin(record, Proof.recoveryCode(recoveryCodes, 0), 1, { password });
+  const keep = web.kept(token);
+  for (const change of [
+    () => credentials.replace("ada", password, Factor.password(NEW), { keep }),
+    () => credentials.setPassword("ada", OLD, { keep }),
+    () => credentials.revoke("ada", codesId, { keep }),
+  ]) {
+    const other = await logIn();
+    await change();
+    assert.ok(await web.check(token));
+    assert.equal(await web.check(other), undefined);
+  }
+});
+
+test("a rehash ends nothing", async (t) => {
+  const { client, web, read, logIn } = await start(t);
+  const { codes, credentials } = client;
+  const token = await logIn();
+  const code = await codes.create("ada", v1.CodePurpose.SET_PASSWORD, email);
+  const before = await read();
+  await credentials.rehash(before, NEW);
+  const { factor, displayName, lastUseTime } = (await read()).password;
+  assert.ok(lastUseTime && (await web.check(token)));
+  assert.deepEqual(
+    [factor.hash.text(), displayName, lastUseTime],
+    [NEW, "first", before.password.lastUseTime],
+  );
+  await assert.rejects(credentials.rehash(before, OLD), /ETAG_MISMATCH/);
+  await codes.redeem("ada", v1.CodePurpose.SET_PASSWORD, code.value, { passwordHash: OLD });
+
+  // Without a stamp it is a plain replacement, which every release accepts.
+  const later = await logIn();
+  await credentials.rehash({ ...(await read()), sessionStamp: "" }, NEW);
+  assert.equal(await web.check(later), undefined);
+});
