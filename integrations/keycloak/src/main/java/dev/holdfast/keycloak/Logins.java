@@ -133,7 +133,7 @@ final class Logins {
     var fresh = Credential.newBuilder().setDisplayName(old.getDisplayName());
     fresh.getPasswordHashBuilder().setHash(Passwords.hash(password));
     try {
-      vault.replace(old.getCredentialId(), old.getEtag(), fresh.build());
+      vault.rehash(old, fresh.build());
     } catch (HoldfastException later) {
       LOG.log(Level.INFO, user.account().getName() + " keeps its old hash: " + later.getMessage());
     }

@@ -77,6 +77,10 @@ final class Vault {
   }
 
   void replace(String id, String etag, Credential credential) {
+    replace(id, etag, credential, false);
+  }
+
+  private void replace(String id, String etag, Credential credential, boolean isSamePassword) {
     forget();
     holdfast.call(
         CredentialServiceGrpc.getReplaceCredentialMethod(),
@@ -85,7 +89,14 @@ final class Vault {
             .setCredentialId(id)
             .setEtag(etag)
             .setCredential(credential)
+            .setSamePassword(isSamePassword)
             .build());
+  }
+
+  /** Stores another hash of the same password, so that no session and no code ends. */
+  void rehash(Credential old, Credential fresh) {
+    // A cluster that gives no stamp would refuse `same_password`.
+    replace(old.getCredentialId(), old.getEtag(), fresh, !read().getSessionStamp().isEmpty());
   }
 
   void revoke(String id) {

@@ -152,6 +152,7 @@ class KeycloakIT {
   @Test
   void anImportedHashWorksUntilTheAccountIsRestricted() throws Exception {
     imported("grace");
+    String stamp = record("grace").getSessionStamp();
     logIn("grace@example.com", "pässword", "");
     String refresh =
         "grant_type=refresh_token&client_id=web&refresh_token="
@@ -166,6 +167,8 @@ class KeycloakIT {
                 "refresh_token");
     assertTrue(
         record("grace").getCredentials(0).getPasswordHash().getHash().startsWith("$argon2id"));
+    assertTrue(record("grace").getCredentials(0).hasLastUseTime());
+    assertEquals(stamp, record("grace").getSessionStamp());
     assertEquals(200, token("shop", refresh).statusCode());
 
     cluster.command("account", "restrict", "grace", "fraud", "--actor", "kim");

@@ -454,7 +454,6 @@ class LifecycleIT {
   @Test
   void aLoginWithoutTheSecondFactorsStepResetsTheFailures() throws Exception {
     realm.load(user("clumsy", "credentials", List.of(hash(PASSWORD), People.recoveryCodes("ONE"))));
-    // The first login replaces the hash, which also resets the count.
     assertEquals("in", realm.grant("clumsy", PASSWORD));
     realm.grant("clumsy", "wrong");
     assertEquals("recovery-authn-code-input", realm.form("clumsy").page());

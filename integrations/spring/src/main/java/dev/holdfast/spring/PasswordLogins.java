@@ -174,7 +174,7 @@ final class PasswordLogins implements MessageSourceAware {
     if (!succeeds(login)) {
       return Optional.empty();
     }
-    return rehash(login.accountId(), passwordOf(request), login.password().orElseThrow())
+    return rehash(login, passwordOf(request))
         .map(now -> new HoldfastUser(login.account(), granted, now));
   }
 
@@ -290,14 +290,15 @@ final class PasswordLogins implements MessageSourceAware {
   }
 
   /** Returns the password as it is stored afterwards, or nothing if a reset has followed. */
-  private Optional<StoredCredential<Factor.Password>> rehash(
-      String id, String password, StoredCredential<Factor.Password> stored) {
+  private Optional<StoredCredential<Factor.Password>> rehash(LoginRecord login, String password) {
+    String id = login.accountId();
+    var stored = login.password().orElseThrow();
     if (!Passwords.isOutdated(stored.factor().hash().text())) {
       return Optional.of(stored);
     }
     String fresh = Passwords.hash(password);
     try {
-      holdfast.credentials().replace(id, stored, new Factor.Password(fresh));
+      holdfast.credentials().rehash(login, fresh);
     } catch (HoldfastException.Unavailable later) {
       LOG.log(Level.INFO, "the account " + id + " keeps its old hash: " + later.getMessage());
       return Optional.of(stored);

@@ -1,7 +1,9 @@
 package dev.holdfast.spring;
 
+import static dev.holdfast.v1.CodePurpose.CODE_PURPOSE_SET_PASSWORD;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -29,6 +31,15 @@ class LoginsTest extends WithNode {
     assertTrue(hash.startsWith("$argon2id$"));
     assertFalse(logIn("ada", PASSWORD).toString().contains(hash));
     assertEquals(hash, hash());
+  }
+
+  @Test
+  void aNewHashKeepsTheLastUseAndMailedCodes() {
+    var code = holdfast.codes().create("ada", CODE_PURPOSE_SET_PASSWORD, "ada@example.com");
+    logIn("ada", PASSWORD);
+    assertTrue(hash().startsWith("$argon2id$"));
+    assertNotNull(holdfast.credentials().list("ada").get(0).lastUseTime());
+    holdfast.codes().redeem("ada", CODE_PURPOSE_SET_PASSWORD, code.value().text(), BCRYPT);
   }
 
   @Test
