@@ -4,11 +4,12 @@
 //! Lifting that restriction is a change like any other, so `run` puts the account back, in the
 //! order of the feed. The command can be killed and repeated at any point.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use holdfast_client::v1::AccountState::{Active, Suspended};
 use holdfast_client::v1::add_restriction_request::End;
+use holdfast_client::v1::credential::Value::PasswordHash;
 use holdfast_client::{ImportEvent, ImportOptions, new_request_id, v1};
 use holdfast_sinks::{Error, Trouble};
 use prost_types::Timestamp;
@@ -62,7 +63,7 @@ impl Move {
             let secrets = row.secrets.take().unwrap_or_default();
             // Otherwise the account has had them, and its owner has revoked those that it lacks.
             if reason != Reason::Inherited {
-                Box::pin(self.take_credentials(&name, secrets.credentials)).await?;
+                Box::pin(self.take_credentials(&name, secrets.credentials, keep)).await?;
             }
             if keep == Side::Row {
                 Box::pin(self.take_profile(&name, row)).await?;
@@ -134,7 +135,8 @@ impl Move {
         Ok(())
     }
 
-    /// Withdraws each consent of the account that the person has withdrawn later in the row.
+    /// Records each withdrawal of the row, unless the account has a later decision. Even without a
+    /// grant it counts, because a merge may bring an older one.
     async fn take_withdrawals(&self, name: &str, row: &v1::ImportItem) -> Attempt<()> {
         let request = v1::ListConsentsRequest {
             name: name.to_owned(),
@@ -145,12 +147,14 @@ impl Move {
             .map(|one| (&one.purpose, one.time.map(in_order)))
             .collect();
         let of_row = row.secrets.iter().flat_map(|secrets| &secrets.consents);
-        for purpose in &own.granted_purposes {
+        for purpose in BTreeSet::from_iter(of_row.clone().map(|one| &one.purpose)) {
             let decisions = of_row.clone().filter(|one| one.purpose == *purpose);
             let Some(last) = decisions.max_by_key(|one| (one.time.map(in_order), !one.granted)) else {
                 continue;
             };
-            if last.granted || last.time.map(in_order) < own_times.get(purpose).copied().flatten() {
+            let is_withdrawn = own_times.contains_key(purpose) && !own.granted_purposes.contains(purpose);
+            let is_outdated = last.time.map(in_order) < own_times.get(purpose).copied().flatten();
+            if last.granted || is_withdrawn || is_outdated {
                 continue;
             }
             let request = v1::RecordConsentRequest {
@@ -168,7 +172,7 @@ impl Move {
 
     /// Adds the row's credentials of each kind that the account lacks. The mirror has left it none,
     /// so its own are newer. An import would skip what the mirror has revoked.
-    async fn take_credentials(&self, name: &str, of_row: Vec<v1::Credential>) -> Attempt<()> {
+    async fn take_credentials(&self, name: &str, of_row: Vec<v1::Credential>, keep: Side) -> Attempt<()> {
         let request = v1::ListCredentialsRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -178,6 +182,12 @@ impl Move {
         for mut credential in of_row {
             if own.credentials.iter().any(|one| kind(one) == kind(&credential)) {
                 continue;
+            }
+            if keep == Side::Account && matches!(credential.value, Some(PasswordHash(_))) {
+                return Err(refusal(
+                    "only the row has a password, and the account may have had a newer one that was revoked",
+                    "the account stays restricted; give it a password first, or use --keep row",
+                ));
             }
             // All codes of a new set count as unused.
             if let Some(v1::credential::Value::RecoveryCodes(set)) = &mut credential.value {

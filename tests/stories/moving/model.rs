@@ -165,6 +165,11 @@ impl Walk {
         assert_eq!(site.sql(&row), before);
         let address = format!("account identifiers {id} --add email=user{id}@example.org");
         site.holdfast(&address, 0, "").await;
+        if side == "account" {
+            site.write("hash", &holdfast_accounts::testing::invented_hash("new"));
+            let password = format!("credential add {id} --kind password-hash --from hash");
+            site.holdfast(&password, 0, "").await;
+        }
         site.expect(&format!("settle {id} --keep {side}"), 0, "").await;
         person.is_marked = false;
         // A standby that has missed this would protect the row again.

@@ -59,7 +59,7 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
          UPDATE users SET email = '@' || email WHERE id = 4;
          UPDATE users SET created_at = '2999-01-01' WHERE id = 5;
          INSERT INTO factors SELECT id, sha224(int8send(id)) FROM generate_series(3::bigint, 4) id;
-         INSERT INTO consents VALUES (4, 'newsletter', false)",
+         INSERT INTO consents VALUES (4, 'newsletter', false), (3, 'newsletter', false)",
     );
     site.expect("verify", 7, "unreadable").await;
     site.expect("settle 2 --keep row", 4, "does not take the writes")
@@ -88,6 +88,9 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
         "credential add 4 --kind password-hash --from hash",
     ];
     change(&site, &changes).await;
+    site.expect("settle 3 --keep account", 4, "give it a password first")
+        .await;
+    change(&site, &["credential add 3 --kind password-hash --from hash"]).await;
     let hash = site.sql("SELECT password_hash FROM users WHERE id = 2");
 
     for words in ["2 --keep row", "3 --keep account", "4 --keep row"] {
@@ -104,8 +107,12 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
         site.sql("SELECT password_hash FROM users WHERE id = 4"),
         holdfast_accounts::testing::invented_hash("new")
     );
-    let last = "SELECT granted FROM consents WHERE user_id = 4 ORDER BY decided_at DESC LIMIT 1";
-    assert_eq!(site.sql(last), "f");
+    for id in [3, 4] {
+        let last =
+            format!("SELECT granted FROM consents WHERE user_id = {id} ORDER BY decided_at DESC LIMIT 1");
+        assert_eq!(site.sql(&last), "f");
+    }
+    site.holdfast("consent list 3", 0, "newsletter").await;
     for id in 2..=4 {
         let account = site.holdfast(&format!("account get {id}"), 0, "banned").await;
         assert!(!account.contains("source_"), "{account}");
