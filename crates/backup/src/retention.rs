@@ -33,7 +33,7 @@ pub struct Deletion {
 /// If the place cannot be examined.
 pub async fn delete_expired(
     place: &Place,
-    cluster_id: &str,
+    (cluster_id, is_restored): (&str, bool),
     keep_from: Millis,
     now: Millis,
 ) -> Result<Deletion, BackupError> {
@@ -87,8 +87,8 @@ pub async fn delete_expired(
             needed_from = needed_from.min(begun.minus(STATE_AGE_MS));
         }
     }
-    // A restore of an earlier generation reads this one's bans, also those before its first backup.
-    if place.has_origin(cluster_id).await? {
+    // A restore of a related cluster reads this one's bans, also those before its first backup.
+    if is_restored || place.has_origin(cluster_id).await? {
         needed_from = needed_from.min(keep_from);
         // Receipts go by the log, so the start must not outlast it.
         if let Err(error) = Start::new(place, cluster_id).delete_before(keep_from).await {

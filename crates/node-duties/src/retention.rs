@@ -129,6 +129,7 @@ mod tests {
             revision: 1,
             oldest_normalizer: 1,
             deletion: None,
+            session_seed: [0; 16],
         };
         let value = envelope::encode(0, Stamp(1), &schema::realm::encode(&realm));
         batch.put(Family::Meta, schema::realm::key(realm.number), value);

@@ -377,9 +377,11 @@ async fn the_log_after_a_backup_leads_to_later_moments() {
     // After a later backup, the first one and the archived log before the later one can be deleted.
     back_up(&group, &place, "scheduled-2", Some(&key), usize::MAX).await;
     let now = Millis(4_000);
-    let deleted = delete_expired(&place, "1", Millis(0), now).await.unwrap();
+    let deleted = delete_expired(&place, ("1", false), Millis(0), now)
+        .await
+        .unwrap();
     assert!(deleted.deleted.is_empty() && deleted.problems.is_empty());
-    let deleted = delete_expired(&place, "1", now, now).await.unwrap();
+    let deleted = delete_expired(&place, ("1", false), now, now).await.unwrap();
     assert_eq!(deleted.deleted, ["scheduled-1"]);
     assert_eq!(
         archive.files().await.unwrap(),
@@ -514,11 +516,15 @@ async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_
     }
     fs::write(path(10).join("manifest.json"), "{").unwrap();
 
-    let deletion = delete_expired(&place, "1", day(12), day(40)).await.unwrap();
+    let deletion = delete_expired(&place, ("1", false), day(12), day(40))
+        .await
+        .unwrap();
     assert!(deletion.deleted.is_empty() && deletion.problems.is_empty());
     assert_eq!(archive.files().await.unwrap().len(), 3);
 
-    let deletion = delete_expired(&place, "1", day(31), day(40)).await.unwrap();
+    let deletion = delete_expired(&place, ("1", false), day(31), day(40))
+        .await
+        .unwrap();
     assert_eq!(deletion.deleted, [scheduled_name(day(20))]);
     assert!(!path(20).exists());
     assert!(matches!(deletion.problems[..], [BackupError::NotDeleted(_)]));

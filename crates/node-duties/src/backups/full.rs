@@ -9,6 +9,7 @@ use holdfast_node_base::budget::Priority;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, router};
 use holdfast_node_config::BackupSection;
+use holdfast_storage::schema::ledger;
 use holdfast_wire::convert::time;
 use holdfast_wire::internal::BackupStep;
 use holdfast_wire::v1;
@@ -154,11 +155,13 @@ impl Maker<'_> {
     /// Deletes what has expired. Returns why some of it is still there.
     async fn delete_old(&self) -> Option<String> {
         let (shard, cluster) = (&self.backups.shard, self.backups.node.cluster_id().to_string());
-        let Ok(now) = shard.sure_time(&*shard.group.view()) else {
+        let (Ok(now), Ok(stages)) = (shard.sure_time(&*shard.group.view()), shard.look(ledger::stages))
+        else {
             return Some("this node cannot read its state".to_owned());
         };
         let keep_from = now.minus(self.section.keep_days * 86_400_000);
-        let deletion = delete_expired(self.place, &cluster, keep_from, now).await;
+        let is_restored = !stages.value.ancestors.is_empty();
+        let deletion = delete_expired(self.place, (&cluster, is_restored), keep_from, now).await;
         let Deletion { deleted, problems } = deletion.unwrap_or_else(|error| Deletion {
             deleted: Vec::new(),
             problems: vec![error],

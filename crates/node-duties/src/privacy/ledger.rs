@@ -195,8 +195,8 @@ async fn look_back(
     let why = predecessors.with_news(place, stages, &keys).await?.map(|old| {
         format!(
             "cluster {old} has erased people, or changed deletions, holds or merges, after this cluster was restored. \
-             This cluster lacks those changes. Stop both, and run `holdfast recover --replace --erasures-of {old}` \
-             on the directory of this cluster's leader. A copy for tests needs a place of its own instead"
+             This cluster lacks those changes. Stop both, and run `holdfast recover DATA_DIR --config NEW_FILE --replace \
+             --erasures-of {old}` with the directory of this cluster's leader. A copy for tests needs a place of its own instead"
         )
     });
     privacy.note(Stage::Repeated, why);
