@@ -45,6 +45,7 @@ impl Default for Shard {
             revision: 1,
             oldest_normalizer: NORMALIZER_VERSION,
             deletion: None,
+            session_seed: [0; 16],
         };
         let engine = FaultyDisk::new(1).open().expect("a new disk opens");
         let mut shard = Shard {

@@ -12,6 +12,7 @@ pub(crate) mod moments;
 mod node;
 mod proxy;
 mod s3;
+mod sessions;
 mod sparing;
 mod stops;
 

@@ -58,7 +58,11 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             mypy --cache-dir "$CACHE/mypy"
             pytest --quiet -p no:cacheprovider --junit-xml "$OUT/pytest.xml" "$@"
         "#,
-        short: &["tests/test_client.py", "tests/test_logins.py"],
+        short: &[
+            "tests/test_client.py",
+            "tests/test_logins.py",
+            "tests/test_sessions.py",
+        ],
         package: Some(
             r#"python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$OUT" ."#,
         ),
@@ -84,7 +88,11 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             node --test --test-reporter spec --test-reporter-destination stdout \
                 --test-reporter junit --test-reporter-destination "$OUT/node.xml" "$@"
         "#,
-        short: &["test/client.test.js", "test/logins.test.js"],
+        short: &[
+            "test/client.test.js",
+            "test/logins.test.js",
+            "test/sessions.test.js",
+        ],
         package: Some(r#"node_modules; npm pack --silent --pack-destination "$OUT" >/dev/null"#),
     },
     Language {
@@ -140,6 +148,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         "#,
         short: &[
             "OneNodeTest",
+            "StoredSessionsTest",
             "RecordsTest",
             "TaskTest",
             "KafkaIT#aDeletedRealmLeavesTombstonesAndEndsTheTask",

@@ -20,6 +20,8 @@ use serde::Deserialize;
 pub(crate) const COLLECTION: &str = "tokens";
 /// The same with unique keys.
 pub(crate) const KEYED: &str = "cookies";
+/// The same as sessions, which only Holdfast has.
+pub(crate) const SESSIONS: &str = "visits";
 /// The collection of the counters that transfers change.
 pub(crate) const CREDIT: &str = "credit";
 /// Two collections of the realm. Their counters expire after a day, and after a minute.
@@ -53,6 +55,8 @@ pub(crate) enum Kind {
     Plain,
     /// Keys are unique. A read names only the key, and also gets the account's id and state.
     Keyed,
+    /// The same in a collection of sessions. Each write first reads the account's stamp.
+    Sessions,
     /// Each write moves credit from the key's account to another.
     Transfers,
     /// Each write moves credit to the first account.
@@ -66,6 +70,16 @@ pub(crate) enum Kind {
 }
 
 impl Items {
+    /// Sessions of the first accounts.
+    pub(crate) fn sessions(count: NonZeroU64, accounts: NonZeroU64) -> Self {
+        Items {
+            count,
+            accounts,
+            first: 0,
+            kind: Kind::Sessions,
+        }
+    }
+
     fn owner_of(self, key: &str) -> String {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         account_id(self.first + hash % self.accounts)
@@ -85,7 +99,8 @@ impl Items {
         let hash = || BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let accounts = self.accounts.get().max(2);
         let to = match self.kind {
-            Kind::Plain | Kind::Keyed | Kind::Limits | Kind::Bursts | Kind::OneLimit => return None,
+            Kind::Plain | Kind::Keyed | Kind::Sessions => return None,
+            Kind::Limits | Kind::Bursts | Kind::OneLimit => return None,
             Kind::Transfers => (hash() >> 32) % accounts,
             Kind::TransfersToOne => 0,
         };
@@ -111,8 +126,10 @@ pub(crate) struct Call<'a> {
     pub(crate) account: &'a str,
     /// Whether the driver may combine it with the calls of other clients.
     pub(crate) is_gathered: bool,
-    /// Whether it is about the collection with unique keys.
+    /// Whether it is about a collection with unique keys.
     pub(crate) is_keyed: bool,
+    /// Whether that is the collection of sessions.
+    pub(crate) is_session: bool,
 }
 
 /// A store's driver for items. All clients share it.
@@ -171,7 +188,8 @@ impl<D: Driver> AsAccounts<D> {
             client: self.client,
             account,
             is_gathered,
-            is_keyed: self.items.kind == Kind::Keyed,
+            is_keyed: matches!(self.items.kind, Kind::Keyed | Kind::Sessions),
+            is_session: self.items.kind == Kind::Sessions,
         }
     }
 

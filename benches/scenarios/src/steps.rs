@@ -18,6 +18,7 @@ mod opened;
 mod purge;
 mod replicas;
 mod rest;
+mod sessions;
 mod short_timeout;
 mod starve;
 mod strain;
@@ -26,7 +27,7 @@ mod undo;
 mod ycsb;
 
 use std::fs;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -141,6 +142,13 @@ pub(crate) enum Step {
     /// Purges Holdfast's first account, and waits until the realm has no items. The slowest
     /// operation of the row is the call itself.
     Purge { row: String },
+    /// Stores sessions in Holdfast, by default as many as there are accounts, and ends them with
+    /// one call. The slowest operation of the row is that call.
+    EndSessions {
+        row: String,
+        of: sessions::Owner,
+        count: Option<NonZeroU64>,
+    },
     /// Measures consumers of Holdfast's changes.
     Consume { row: String, consumers: Consumers },
     /// Moves the accounts in from PostgreSQL and back, and reports rows of its own.
@@ -219,6 +227,7 @@ impl Step {
             | Step::IdleLeader { row }
             | Step::LeaderSize { row }
             | Step::Purge { row }
+            | Step::EndSessions { row, .. }
             | Step::Batches { row, .. }
             | Step::Forget { row }
             | Step::Undo { row }
@@ -301,6 +310,7 @@ impl Step {
                     | Step::Batches { .. }
                     | Step::Forget { .. }
                     | Step::Purge { .. }
+                    | Step::EndSessions { .. }
                     | Step::Consume { .. }
             ) || step
                 .besides()
@@ -367,6 +377,7 @@ impl<'a> Turn<'a> {
             Step::LookBack { row } => self.look_back(row)?,
             Step::MatchMemory { of } => self.match_memory(of)?,
             Step::Purge { row } => self.purge(row)?,
+            Step::EndSessions { row, of, count } => self.end_sessions(row, *of, *count)?,
             Step::Load(load) => self.load(load)?,
             Step::Settle { row } => self.settle(row.as_deref())?,
             Step::Size { row } => self.size(row)?,

@@ -31,6 +31,11 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.text("holdfast request digest 1");
     hash.number(u64::from(request.realm.0));
     hash.text(request.account.as_str());
+    if let Some(place) = request.operation.kept_session() {
+        hash.tag(82);
+        hash.text(&place.collection);
+        hash.text(&place.key);
+    }
     hash.operation(&request.operation);
     *blake3::keyed_hash(&realm.slot_key, &hash.0).as_bytes()
 }
@@ -86,7 +91,7 @@ impl Hash {
                 self.tag(10);
                 self.replacement(replacement);
             }
-            Operation::RevokeCredential { id, etag } => {
+            Operation::RevokeCredential { id, etag, .. } => {
                 self.condition(etag.as_deref());
                 self.tag(11);
                 self.bytes(id.as_bytes());
@@ -380,6 +385,7 @@ pub(crate) mod tests {
             revision: 1,
             oldest_normalizer: 1,
             deletion: None,
+            session_seed: [0; 16],
         }
     }
 

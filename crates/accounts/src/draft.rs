@@ -124,6 +124,8 @@ pub(crate) struct Draft<'a, V: View> {
     rights: BTreeSet<Right>,
     growth: BTreeMap<Payer, Usage>,
     erasures: Vec<Erasure>,
+    /// The accounts whose sessions end, whatever their records show.
+    sessions_ended: BTreeSet<AccountId>,
     pub(crate) working_set: WorkingSet,
     /// See [`Plan::protective_bytes`].
     pub(crate) protective_bytes: i64,
@@ -148,6 +150,7 @@ impl<'a, V: View> Draft<'a, V> {
             rights: BTreeSet::new(),
             growth: BTreeMap::new(),
             erasures: Vec::new(),
+            sessions_ended: BTreeSet::new(),
             working_set: WorkingSet::default(),
             protective_bytes: 0,
             valid_until: None,
@@ -330,6 +333,15 @@ impl<'a, V: View> Draft<'a, V> {
         self.erasures.push(erasure);
     }
 
+    /// Ends the sessions of an account that the plan writes.
+    pub(crate) fn end_sessions(&mut self, account: &AccountId) {
+        self.sessions_ended.insert(account.clone());
+    }
+
+    pub(crate) fn ends_sessions(&self, account: &AccountId) -> bool {
+        self.sessions_ended.contains(account)
+    }
+
     /// What the plan writes to this row. `Some(None)`: it deletes the row.
     pub(crate) fn written(&self, key: &RowKey) -> Option<Option<&Row>> {
         let write = self.writes.iter().find(|(written, _)| written == key);
@@ -365,6 +377,7 @@ impl<'a, V: View> Draft<'a, V> {
         self.growth.clear();
         self.protective_bytes = 0;
         self.erasures.clear();
+        self.sessions_ended.clear();
         self.working_set = WorkingSet::default();
         self.taken.clear();
     }

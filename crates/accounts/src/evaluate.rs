@@ -106,6 +106,7 @@ fn evaluate_as_stored<V: View>(
 fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
     let request = draft.request;
     draft.check.actor(&request.actor);
+    draft.check.kept_session(request.operation.kept_session());
     mirrored::admit(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
@@ -125,7 +126,9 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
             operation::add_credential(draft, *id, new, etag.as_deref())
         }
         Operation::ReplaceCredential(replacement) => operation::replace_credential(draft, replacement),
-        Operation::RevokeCredential { id, etag } => operation::revoke_credential(draft, *id, etag.as_deref()),
+        Operation::RevokeCredential { id, etag, .. } => {
+            operation::revoke_credential(draft, *id, etag.as_deref())
+        }
         Operation::RecordLogin(login) => operation::record_login(draft, login),
         Operation::Identifier(operation) => operation::on_identifier(draft, operation),
         Operation::Lifecycle(change) => operation::lifecycle(draft, change),
@@ -177,6 +180,7 @@ fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Complet
     let mut events = Vec::new();
     if let Some(kind) = kind {
         events = write_accounts(draft, kind, before.as_ref(), &mut after, about)?;
+        crate::items::keep_session(draft, &after)?;
     } else if items.is_some() {
         events = write_others(draft)?;
     }
@@ -269,7 +273,7 @@ fn write_account<V: View>(
         other_account: None,
         items: Vec::new(),
     };
-    settle::account(draft, before, after)?;
+    settle::account(draft, kind, before, after)?;
     if let Some(before) = before {
         retention::note_change(draft, kind, before, after)?;
     }

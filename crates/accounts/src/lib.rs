@@ -83,7 +83,7 @@ pub use evaluate::evaluate;
 pub use event::{ChangeEvent, ChangeKind, ItemChange};
 pub use items::{
     Found, Keyed, find_inventory, find_item, is_listed, item_bytes, key_claim, key_home, look_up_item,
-    needs_tidying, taken_by,
+    needs_tidying, settled, taken_by,
 };
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};

@@ -21,6 +21,8 @@ pub enum Lifecycle {
         /// The deadline that is due.
         deadline: Millis,
     },
+    /// Ends all sessions of the account.
+    EndSessions,
     /// Keeps the account from being purged. A second hold for the same case replaces the first.
     PlaceLegalHold {
         /// The case.

@@ -25,7 +25,10 @@ pub(crate) fn admit<E>(config: &RealmConfig, request: &Request) -> Result<(), St
             !all.changes_account() && all.parts.iter().all(|part| !part.transaction.changes_account())
         }
         Operation::Lifecycle(
-            Lifecycle::PlaceLegalHold { .. } | Lifecycle::LiftLegalHold { .. } | Lifecycle::PurgeNow { .. },
+            Lifecycle::EndSessions
+            | Lifecycle::PlaceLegalHold { .. }
+            | Lifecycle::LiftLegalHold { .. }
+            | Lifecycle::PurgeNow { .. },
         ) => true,
         Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes) => false,
         // Deadlines, and what a restore repeats.

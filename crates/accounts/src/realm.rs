@@ -1,6 +1,6 @@
 //! Checks the rules of a realm.
 
-use holdfast_types::{Collection, FieldViolation, IdentifierKind, RealmConfig};
+use holdfast_types::{Collection, FieldViolation, IdentifierKind, OnMerge, RealmConfig};
 
 use crate::limits::{
     CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
@@ -20,11 +20,36 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
     checks.filter_map(violation).chain(collections).collect()
 }
 
-/// What is wrong with a collection of the realm.
 fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
+    let (field, why) = of_sessions(rules).or_else(|| of_realm(rules))?;
+    Some(FieldViolation::new(
+        format!("realm.config.collections[\"{name}\"].{field}"),
+        why,
+    ))
+}
+
+/// What is wrong with a collection of sessions.
+fn of_sessions(rules: &Collection) -> Option<(&'static str, &'static str)> {
+    Some(match rules {
+        Collection { sessions: false, .. } => return None,
+        _ if rules.of_realm.is_some() => ("owner", "must be ACCOUNT for sessions"),
+        _ if rules.default_ttl_ms.is_none() => ("default_ttl", "is required, because sessions must expire"),
+        _ if !rules.unique_keys => ("unique_keys", "must be true, because its key finds a session"),
+        _ if rules.secret != Some(true) => ("secret", "must be true, because a session lets a person in"),
+        _ if rules.on_merge != OnMerge::Delete => ("on_merge", "must be DELETE for sessions"),
+        _ if rules.feed => (
+            "feed",
+            "must be false, because sessions end without an event of their own",
+        ),
+        _ => return None,
+    })
+}
+
+/// What is wrong with a collection of the realm.
+fn of_realm(rules: &Collection) -> Option<(&'static str, &'static str)> {
     const LIFETIME: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
         items; if none is about a person, declare `no_personal_data` instead";
-    let (field, why) = match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {
+    Some(match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {
         _ if rules.unique_keys => (
             "unique_keys",
             "is only for items of accounts; the realm has each key once anyway",
@@ -32,11 +57,7 @@ fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation
         (None, false) => ("default_ttl", LIFETIME),
         (Some(max), _) if rules.default_ttl_ms > Some(max) => ("default_ttl", "must be at most `ttl_max`"),
         _ => return None,
-    };
-    Some(FieldViolation::new(
-        format!("realm.config.collections[\"{name}\"].{field}"),
-        why,
-    ))
+    })
 }
 
 /// Whether a field is valid, its name, and its rule.

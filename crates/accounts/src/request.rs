@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
     AccountId, Actor, AttributeValue, Caller, CredentialId, CredentialValue, Deletion, IdentifierKind,
-    LegalHold, Millis, RealmNumber, RequestId,
+    ItemPlace, LegalHold, Millis, RealmNumber, RequestId,
 };
 
 use crate::{Lifecycle, RestrictionTerms};
@@ -102,6 +102,8 @@ pub enum Operation {
         id: CredentialId,
         /// If set, the etag that the account must have.
         etag: Option<String>,
+        /// See [`Operation::kept_session`].
+        kept_session: Option<ItemPlace>,
     },
     /// Records a login, and may store its session. The account keeps its revision, unless too many
     /// failures restrict it.
@@ -138,6 +140,15 @@ impl Operation {
         match self {
             Operation::Transact(transaction) => Some(transaction),
             Operation::RecordLogin(login) => login.session.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// The one session of its account that it does not end.
+    pub fn kept_session(&self) -> Option<&ItemPlace> {
+        match self {
+            Operation::ReplaceCredential(ReplaceCredential { kept_session, .. })
+            | Operation::RevokeCredential { kept_session, .. } => kept_session.as_ref(),
             _ => None,
         }
     }
@@ -469,6 +480,10 @@ pub struct ReplaceCredential {
     pub display_name: String,
     /// The new value. `None`: only the name changes.
     pub value: Option<CredentialValue>,
+    /// Whether the value is only another hash of the same password.
+    pub same_password: bool,
+    /// See [`Operation::kept_session`].
+    pub kept_session: Option<ItemPlace>,
 }
 
 /// A login to record.

@@ -30,6 +30,7 @@ fn evaluated(
         revision: 1,
         oldest_normalizer: 1,
         deletion: None,
+        session_seed: [0; 16],
     };
     let ctx = Context {
         realm: &realm,

@@ -224,7 +224,11 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
     };
     prop_oneof![
         (id(), credential()).prop_map(|(id, new)| Operation::AddCredential { id, new, etag: None }),
-        id().prop_map(|id| Operation::RevokeCredential { id, etag: None }),
+        id().prop_map(|id| Operation::RevokeCredential {
+            id,
+            etag: None,
+            kept_session: None,
+        }),
         any::<bool>().prop_map(move |succeeded| login(succeeded, None)),
         id().prop_map(move |id| login(true, Some(UsedCredential { id, etag: None, what }))),
     ]
@@ -378,6 +382,7 @@ impl History {
                 revision: 1,
                 oldest_normalizer: 1,
                 deletion: None,
+                session_seed: [0; 16],
             },
             views: vec![view],
             wall: START,

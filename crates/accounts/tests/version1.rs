@@ -34,6 +34,7 @@ impl World {
                 revision: 1,
                 oldest_normalizer: 1,
                 deletion: None,
+                session_seed: [0; 16],
             },
             view,
             requests: 0,
@@ -71,6 +72,7 @@ impl World {
             merge: None,
             create_time: NOW,
             update_time: NOW,
+            sessions_ended_revision: 0,
         };
         let claim = Claim {
             owner: id.clone(),

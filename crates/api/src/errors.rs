@@ -163,6 +163,9 @@ pub fn settles(reason: Reason) -> bool {
             | Reason::ItemKeyUnavailable
             | Reason::CounterOutOfBounds
             | Reason::ItemValueMismatch
+            | Reason::SessionStampMissing
+            | Reason::SessionStampOutdated
+            | Reason::SessionLifetimeMissing
             | Reason::RealmMirrored
     )
 }

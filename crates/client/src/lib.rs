@@ -17,7 +17,8 @@
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
 //! again. A [`Watch`] follows all changes and resumes by itself. [`Client::gathering`] sends
-//! concurrent calls together. A [`Gather`] is a short form of it for one realm.
+//! concurrent calls together. A [`Gather`] is a short form of it for one realm. [`Sessions`] begins,
+//! checks and ends sessions.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]
@@ -41,6 +42,7 @@ mod parties;
 mod personal_export;
 mod request_id;
 pub mod retry;
+mod sessions;
 mod state_export;
 mod stream;
 mod token;
@@ -59,6 +61,7 @@ pub use import::{Import, ImportEvent, ImportOptions};
 pub use near::Near;
 pub use personal_export::PersonalExport;
 pub use request_id::new_request_id;
+pub use sessions::{SessionToken, Sessions};
 pub use state_export::StateExport;
 pub use token::TokenSource;
 pub use transport::InvalidEndpoint;

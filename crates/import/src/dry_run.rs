@@ -133,6 +133,7 @@ impl Rules {
             revision: 1,
             oldest_normalizer: 1,
             deletion: None,
+            session_seed: [0; 16],
         };
         Rules { options, realm }
     }

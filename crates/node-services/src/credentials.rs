@@ -109,12 +109,13 @@ fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
 
 /// The mutations that return the credential.
 macro_rules! credential_mutations {
-    ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
+    ($($request:ident => $convert:path, $feature:expr;)*) => {
         $(
             impl Mutation<Service> for v1::$request {
-                $(fn feature(&self) -> Option<Feature> {
-                    (!self.$etag.is_empty()).then_some(Feature::Undo)
-                })?
+                fn feature(&self) -> Option<Feature> {
+                    let feature: fn(&Self) -> Option<Feature> = $feature;
+                    feature(self)
+                }
 
                 async fn run(
                     self,
@@ -141,13 +142,16 @@ macro_rules! credential_mutations {
 }
 
 credential_mutations! {
-    AddCredentialRequest => messages::add_credential, if account_etag;
-    ReplaceCredentialRequest => messages::replace_credential;
+    AddCredentialRequest => messages::add_credential,
+        |add| (!add.account_etag.is_empty()).then_some(Feature::Undo);
+    ReplaceCredentialRequest => messages::replace_credential,
+        |new| (new.same_password || new.kept_session.is_some()).then_some(Feature::Sessions);
 }
 
 impl Mutation<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
-        (!self.account_etag.is_empty()).then_some(Feature::Undo)
+        let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
+        self.kept_session.as_ref().map(|_| Feature::Sessions).or(of_etag)
     }
 
     async fn run(
@@ -179,7 +183,14 @@ impl Mutation<Service> for v1::RecordLoginRequest {
 
 impl Mutation<Service> for v1::CompleteLoginRequest {
     fn feature(&self) -> Option<Feature> {
-        Some(Feature::WholeLogins)
+        let has_stamp = self
+            .session
+            .as_ref()
+            .is_some_and(|one| !one.session_stamp.is_empty());
+        Some(match has_stamp && self.result() == v1::LoginResult::Success {
+            true => Feature::Sessions,
+            false => Feature::WholeLogins,
+        })
     }
 
     async fn run(

@@ -16,15 +16,16 @@ use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::collections::{self, Use};
 use holdfast_node_shard::reads::ROWS_PER_TURN;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
+use holdfast_node_write::feature_level::require_available;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::{Likely, TOGETHER};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::item::{self, KeyRange, Scanned, Scope};
 use holdfast_types::{
-    AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle, Millis,
-    RealmId, Rejection,
+    AccountId, AuditKind, Collection, Feature, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle,
+    Millis, RealmId, Rejection,
 };
-use holdfast_wire::convert::accounts::{account_name, state};
+use holdfast_wire::convert::accounts::{account_name, state, to_message};
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -93,13 +94,15 @@ fn declared<'f>(
 fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
     let rules = || rows.realm().config.collections.get(&key.place.collection);
     if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
-        return accounts::find_item(rows, key, clock);
+        return accounts::find_item(rows, rows.realm(), key, clock);
     }
-    Ok(match accounts::look_up_item(rows, &key.place, clock)? {
-        Keyed::Item(account, _, item) => Found::In(account, Some(item)),
-        Keyed::Nothing => Found::In(key.account.clone(), None),
-        Keyed::Moving => Found::Moving,
-    })
+    Ok(
+        match accounts::look_up_item(rows, rows.realm(), &key.place, clock)? {
+            Keyed::Item(account, _, item) => Found::In(account, Some(item)),
+            Keyed::Nothing => Found::In(key.account.clone(), None),
+            Keyed::Moving => Found::Moving,
+        },
+    )
 }
 
 /// What an account has, or why its items cannot be read.
@@ -141,8 +144,14 @@ impl Read for v1::LookupItemRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let lookup = messages::lookup_item(self)?;
         let (place, name) = (&lookup.place, &lookup.place.collection);
+        let mask = lookup.mask.as_ref();
+        if mask.is_some() {
+            // A node of the release before would leave the account out.
+            Box::pin(require_available(&calls.shard, Feature::Sessions, call.deadline)).await?;
+        }
         loop {
             let fresh = fresh_rows(&calls.shard, &lookup.realm, &lookup.freshness, call.deadline).await?;
+            let fresh = fresh.for_mask(mask);
             let rules = declared(&fresh, name, false, || "collection".to_owned())?;
             collections::require(&calls.shard, &call.caller, fresh.realm(), name, Use::Read)?;
             if rules.of_realm.is_some() {
@@ -155,9 +164,15 @@ impl Read for v1::LookupItemRequest {
                 return Err(invalid("collection", why).into());
             }
             let clock = fresh.expiry_clock()?;
-            let found =
-                fresh.read_expecting(Likely::Absent, |rows| accounts::look_up_item(rows, place, clock));
-            let (account, account_state, item) = match found.await? {
+            let found = fresh.read_expecting(Likely::Absent, |rows| {
+                let keyed = accounts::look_up_item(rows, rows.realm(), place, clock)?;
+                Ok(match (&keyed, mask) {
+                    (Keyed::Item(id, ..), Some(_)) => (rows.account(id)?.map(Box::new), keyed),
+                    _ => (None, keyed),
+                })
+            });
+            let (fields, keyed) = found.await?;
+            let (account, account_state, item) = match keyed {
                 Keyed::Item(account, account_state, item) => (account, account_state, item),
                 Keyed::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
                 Keyed::Moving => return Err(Rejection::ItemsMoving.into()),
@@ -168,6 +183,10 @@ impl Read for v1::LookupItemRequest {
                     item: Some(messages::to_message(name, item)),
                     account_id: account.to_string(),
                     account_state: state(account_state).into(),
+                    account: mask
+                        .zip(fields)
+                        .map(|(mask, row)| mask.apply(to_message(&lookup.realm, row.value))),
+                    is_session: rules.sessions,
                     consistency_token: fresh.token(),
                 });
             }
@@ -253,7 +272,9 @@ impl Read for v1::ListItemsRequest {
             }
             let owner = match &owner {
                 Some(id) => Some(readable(
-                    fresh.read(|rows| accounts::find_inventory(rows, id)).await?,
+                    fresh
+                        .read(|rows| accounts::find_inventory(rows, rows.realm(), id))
+                        .await?,
                 )?),
                 None => None,
             };
@@ -360,20 +381,21 @@ impl Page<'_> {
     /// Whether a stored item belongs to the list.
     async fn has(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
         let ItemKey { account, place } = key;
-        let is_wanted = self
-            .list
-            .collection
-            .as_ref()
-            .map_or(!place.is_internal(), |name| *name == place.collection);
+        // An export lists all collections, and its import must bring back no session.
+        let is_wanted = match &self.list.collection {
+            Some(name) => *name == place.collection,
+            None => !place.is_internal() && !self.fresh.realm().config.has_sessions_in(&place.collection),
+        };
         if !is_wanted || !range_of(self.list).has(&place.key) {
             return Ok(false);
         }
         if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
-            let inventory = self
-                .fresh
-                .read(|rows| rows.get::<kind::Inventory>(account))
-                .await?;
-            self.owner = inventory.map(|row| (account.clone(), row.value));
+            let inventory = self.fresh.read(|rows| {
+                let stored = rows.get::<kind::Inventory>(account)?;
+                let settled = stored.map(|row| accounts::settled(rows, rows.realm(), account, row.value));
+                settled.transpose()
+            });
+            self.owner = inventory.await?.map(|inventory| (account.clone(), inventory));
         }
         let Some((_, inventory)) = &self.owner else {
             return Ok(false);

@@ -12,7 +12,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{carry_out, carry_out_all, requests_of};
 use holdfast_node_calls::router::Mutation;
 use holdfast_node_write::Done;
-use holdfast_types::{Item, RealmId};
+use holdfast_types::{Feature, Item, RealmId};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
 use holdfast_wire::v1;
@@ -62,9 +62,14 @@ impl Asked {
 }
 
 macro_rules! item_mutations {
-    ($($request:ident => $convert:ident, $respond:expr;)*) => {
+    ($($request:ident => $convert:ident, $respond:expr $(, if $has_stamp:expr)?;)*) => {
         $(
             impl Mutation<Service> for v1::$request {
+                $(fn feature(&self) -> Option<Feature> {
+                    let has_stamp: fn(&Self) -> bool = $has_stamp;
+                    has_stamp(self).then_some(Feature::Sessions)
+                })?
+
                 async fn run(
                     self,
                     calls: &Calls,
@@ -84,14 +89,21 @@ macro_rules! item_mutations {
 }
 
 item_mutations! {
-    PutItemRequest => put_item, put;
+    PutItemRequest => put_item, put, if |put| !put.session_stamp.is_empty();
     UpdateItemRequest => update_item, updated;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
     TakeItemRequest => take_item, taken;
     IncrementItemRequest => increment_item, incremented;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
-    TransactRequest => transact, transacted;
+    TransactRequest => transact, transacted, if has_stamp;
+}
+
+fn has_stamp(request: &v1::TransactRequest) -> bool {
+    let of_parts = request.parts.iter().flat_map(|part| &part.writes);
+    of_parts
+        .chain(&request.writes)
+        .any(|write| !write.session_stamp.is_empty())
 }
 
 fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
@@ -171,6 +183,13 @@ fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Byte
 }
 
 impl Mutation<Service> for v1::BatchTransactRequest {
+    fn feature(&self) -> Option<Feature> {
+        self.transactions
+            .iter()
+            .any(has_stamp)
+            .then_some(Feature::Sessions)
+    }
+
     async fn run(
         self,
         calls: &Calls,

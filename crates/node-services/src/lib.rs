@@ -38,6 +38,7 @@ mod receipt;
 mod revocation;
 mod roles;
 mod search;
+mod sessions;
 
 use std::sync::Arc;
 

@@ -24,6 +24,7 @@ impl LifecycleService for Service {
         read get_held_account(GetHeldAccountRequest);
         mutate lift_legal_hold(LiftLegalHoldRequest), messages::lift_legal_hold;
         mutate purge_account(PurgeAccountRequest), messages::purge_account;
+        mutate end_sessions(EndSessionsRequest), messages::end_sessions;
         mutate merge_accounts(MergeAccountsRequest), messages::merge_accounts;
         mutate undo_merge(UndoMergeRequest), messages::undo_merge;
     }

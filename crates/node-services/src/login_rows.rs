@@ -189,6 +189,7 @@ pub(super) async fn login_record(
         login.credentials.retain(is_wanted);
         return Ok(v1::GetLoginRecordResponse {
             consistency_token: fresh.token(),
+            session_stamp: fresh.session_stamp(&login.account)?,
             ..messages::login_record(
                 &fresh.realm().id,
                 login.account,

@@ -33,6 +33,7 @@ impl RealmService for Service {
         read list_realms(ListRealmsRequest);
         mutate delete_realm(DeleteRealmRequest), realm_life::delete_realm;
         mutate undelete_realm(UndeleteRealmRequest), realm_life::undelete_realm;
+        mutate end_realm_sessions(EndRealmSessionsRequest), realm_life::end_realm_sessions;
         mutate set_mirror(SetMirrorRequest), mirror::set_mirror;
     }
 

@@ -16,7 +16,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::account::Detail;
-use holdfast_types::{Millis, Realm, RealmId};
+use holdfast_types::{Account, Feature, Millis, Realm, RealmId, SessionStamp};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::status::{OutcomeView, Problem};
@@ -90,6 +90,14 @@ impl FreshRows<'_> {
     /// The log clock of these rows.
     pub fn log_clock(&self) -> Result<Millis, Failure> {
         Ok(self.shard.state_in(&*self.view)?.stamp.millis())
+    }
+
+    /// The session stamp of an account from these rows, or an empty text before there are any.
+    pub fn session_stamp(&self, account: &Account) -> Result<String, Failure> {
+        Ok(match self.shard.state_in(&*self.view)?.has(Feature::Sessions) {
+            true => SessionStamp::of(self.realm(), account).to_string(),
+            false => String::new(),
+        })
     }
 
     /// The rows of this realm in a view.

@@ -322,6 +322,7 @@ impl Export {
         let Some(inventory) = rows.get::<kind::Inventory>(id)?.filter(|_| !is_purged) else {
             return Ok(None);
         };
+        let inventory = holdfast_accounts::settled(rows, realm, id, inventory.value)?;
         for (count, row) in (1..).zip(item::scan(
             rows.stored(),
             &self.ring,
@@ -332,9 +333,7 @@ impl Export {
             let Scanned { position, item } = row?;
             if let Some((key, item)) = item
                 && !key.place.is_internal()
-                && inventory
-                    .value
-                    .has(&key.place.collection, &item, self.expiry_clock)
+                && inventory.has(&key.place.collection, &item, self.expiry_clock)
             {
                 let is_withheld = self.withheld.contains(&key.place.collection);
                 let place = if is_withheld {

@@ -1,4 +1,5 @@
-//! Decides whether a change of a realm's rules may give a collection unique keys or an owner.
+//! Decides whether a change of a realm's rules may give a collection unique keys, sessions or an
+//! owner.
 //!
 //! All items of the collection must fit these. But a dropped collection keeps its items, and no row
 //! lists the names that a realm has used. So the leader scans the realm's inventories in one view.
@@ -32,8 +33,8 @@ type Scan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
 #[derive(Default)]
 pub(super) struct Scans(Mutex<BTreeMap<RealmNumber, (u64, Scan)>>);
 
-/// Refuses new rules that change the `unique_keys` or the owner of a declared collection, or that
-/// do not fit the items which a dropped one has left. `realm` is that of the view.
+/// Refuses new rules that change `unique_keys`, `sessions` or the owner of a declared collection,
+/// or that do not fit the items which a dropped one has left. `realm` is that of the view.
 pub async fn check(
     writer: &Writer,
     view: Arc<dyn View>,
@@ -58,11 +59,12 @@ pub async fn check(
         let of_realm = rules.of_realm.is_some();
         match realm.config.collections.get(name) {
             Some(before) if before.of_realm.is_some() != of_realm => return refuse(name, "owner", DECLARED),
+            Some(before) if before.sessions != rules.sessions => return refuse(name, "sessions", DECLARED),
             Some(before) if before.unique_keys != rules.unique_keys => {
                 return refuse(name, "unique_keys", DECLARED);
             }
             None if has_own(name) && !of_realm => return refuse(name, "owner", LEFT),
-            None if rules.unique_keys || of_realm => new.push((name, of_realm)),
+            None if rules.unique_keys || of_realm => new.push((name, rules)),
             _ => {}
         }
     }
@@ -90,11 +92,13 @@ pub async fn check(
     // Items may expire or be purged before the next attempt.
     writer.scans.0.lock().remove(&realm.number);
     let census = census?;
-    new.into_iter().try_for_each(|(name, of_realm)| match of_realm {
-        true if census.used.contains(name) => refuse(name, "owner", LEFT),
-        false if census.unclaimed.contains(name) => refuse(name, "unique_keys", LEFT),
-        _ => Ok(()),
-    })
+    new.into_iter()
+        .try_for_each(|(name, rules)| match rules.of_realm.is_some() {
+            true if census.used.contains(name) => refuse(name, "owner", LEFT),
+            false if rules.sessions && census.unstamped.contains(name) => refuse(name, "sessions", LEFT),
+            false if census.unclaimed.contains(name) => refuse(name, "unique_keys", LEFT),
+            _ => Ok(()),
+        })
 }
 
 fn begin_or_join(writer: &Writer, view: Arc<dyn View>, realm: &Realm) -> Scan {

@@ -15,6 +15,9 @@ pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
 /// What all members must support before this operation is proposed.
 pub fn of_operation(operation: &Operation) -> Feature {
     match operation {
+        Operation::Lifecycle(Lifecycle::EndSessions) => Feature::Sessions,
+        Operation::ReplaceCredential(new) if new.same_password => Feature::Sessions,
+        _ if operation.kept_session().is_some() => Feature::Sessions,
         Operation::Mirror(_) => Feature::Moves,
         _ if operation.moves() => Feature::Moves,
         Operation::Create(account) => of_account(account),
@@ -47,7 +50,12 @@ pub fn of_operation(operation: &Operation) -> Feature {
         Operation::ReplaceCredential(new) => new.value.as_ref().map_or(Feature::Logins, of_credential),
         Operation::RevokeCredential { .. } => Feature::Logins,
         Operation::RecordLogin(login) if login.password.is_some() || login.session.is_some() => {
-            Feature::WholeLogins
+            let of_session = login
+                .session
+                .as_deref()
+                .filter(|_| login.succeeded)
+                .map(of_transaction);
+            of_session.unwrap_or(Feature::Accounts).max(Feature::WholeLogins)
         }
         Operation::RecordLogin(login) => login
             .used
@@ -145,5 +153,6 @@ pub fn of_rules(config: &RealmConfig) -> Feature {
         (collections().any(|one| one.secret.is_some()), Feature::SecretCollections),
         (collections().any(|one| one.unique_keys), Feature::Transactions),
         (collections().any(|one| one.of_realm.is_some()), Feature::RealmItems),
+        (collections().any(|one| one.sessions), Feature::Sessions),
     ])
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_backup::{SCHEDULED, scheduled_name, time_text};
 use holdfast_node::config::BackupSection;
-use holdfast_types::{Clock, FEATURE_LEVEL, Millis, RowKind};
+use holdfast_types::{Clock, Millis, RowKind};
 use holdfast_wire::v1::AlarmKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -243,7 +243,7 @@ async fn an_outage_of_hours_confirms_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leap_is_held_back_before_the_upgrade_is_final() {
-    let mut cluster = stored::of_level(FEATURE_LEVEL - 1).await;
+    let mut cluster = stored::of_level(4).await;
     for id in 1..=3 {
         cluster.start(id).await;
     }

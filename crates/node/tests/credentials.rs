@@ -179,6 +179,8 @@ async fn an_old_hash_does_not_replace_a_new_password() {
         etag: credential.etag.clone(),
         request_id: request_id(),
         context: None,
+        kept_session: None,
+        same_password: false,
     };
     let replaced = credentials.replace_credential(replace("new")).await;
     assert_eq!(replaced.unwrap().into_inner().revision, 3);
@@ -265,6 +267,7 @@ async fn a_recovery_code_lets_one_login_in() {
         request_id: request_id(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     };
     cluster.credentials(2).revoke_credential(revoke).await.unwrap();
     let list = v1::ListCredentialsRequest {

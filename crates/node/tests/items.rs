@@ -4,6 +4,7 @@ mod keys;
 mod lifecycle;
 mod of_realm;
 mod parts;
+mod sessions;
 mod sign_ups;
 
 use std::ops::Bound::Unbounded;

@@ -24,6 +24,7 @@ mod plan;
 mod questions;
 mod report;
 mod secrets;
+mod sessions;
 mod standings;
 mod trail;
 
@@ -242,6 +243,9 @@ impl Restore<'_> {
         let repeated = Box::pin(erasing.apply(&mut state)).await?;
         let repeats = order.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
         let changes = Box::pin(reading.finish(&mut state, repeats.then_some(&erasing), around)).await?;
+        if !order.keeps_sessions && !planted!("restore-keeps-sessions") {
+            sessions::end_all(&mut state).await?;
+        }
         let (amended, now) = (state.position(), erasing.now);
         drop(state);
         match copied.restored {
@@ -275,6 +279,7 @@ impl Restore<'_> {
                 gaps: judged.later.gaps,
             },
             changes,
+            has_kept_sessions: order.keeps_sessions,
             is_fenced: self.fence.is_some(),
             descent,
         })

@@ -37,6 +37,9 @@ pub struct Account {
     /// Set while the account is merged into another one. Meanwhile, the record has no other data
     /// than the id, the revision and the times.
     pub merge: Option<Merge>,
+    /// The revision that has last ended its sessions. 0: none. No caller sees it.
+    #[serde(default)]
+    pub sessions_ended_revision: u64,
     /// When it was created.
     pub create_time: Millis,
     /// When it last changed.
@@ -46,22 +49,7 @@ pub struct Account {
 impl Account {
     /// What stands in for an account where the realm owns items. It is never stored.
     pub fn of_realm() -> Self {
-        Account {
-            id: AccountId::realm(),
-            revision: 0,
-            display_name: String::new(),
-            locale: String::new(),
-            time_zone: String::new(),
-            identifiers: Vec::new(),
-            attributes: BTreeMap::new(),
-            labels: BTreeMap::new(),
-            restrictions: Vec::new(),
-            legal_holds: Vec::new(),
-            deletion: None,
-            merge: None,
-            create_time: Millis(0),
-            update_time: Millis(0),
-        }
+        Account::without_data(AccountId::realm(), 0, Millis(0), Millis(0))
     }
 
     /// The state, derived from the other fields. A deletion takes precedence over restrictions.
@@ -103,6 +91,7 @@ impl Account {
             legal_holds: Vec::new(),
             deletion: None,
             merge: None,
+            sessions_ended_revision: 0,
             create_time,
             update_time,
         }

@@ -70,11 +70,36 @@ pub struct Credential {
     pub last_use_time: Option<Millis>,
     /// Whether an import stored its value. Only then may another import replace it.
     pub imported: bool,
+    /// When a password was set, if later revisions have kept it. `None`: this one has set it.
+    pub password_set: Option<PasswordSet>,
     /// What a login is compared with.
     pub value: CredentialValue,
 }
 
+/// The revision of a credential that has set its password. Two generations of a cluster can have
+/// the same revision, so the time belongs to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PasswordSet {
+    /// The revision.
+    pub revision: u64,
+    /// Its update time.
+    pub time: Millis,
+}
+
 impl Credential {
+    /// When its password was set.
+    pub fn last_real_change(&self) -> PasswordSet {
+        self.password_set.unwrap_or(PasswordSet {
+            revision: self.revision,
+            time: self.update_time,
+        })
+    }
+
+    /// Whether it has the password of another version of itself, although the hashes may differ.
+    pub fn is_rehash_of(&self, other: &Credential) -> bool {
+        self.id == other.id && self.password_set == Some(other.last_real_change())
+    }
+
     /// The etag, which changes with each replacement.
     pub fn etag(&self) -> String {
         self.revision.to_string()

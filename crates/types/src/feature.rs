@@ -120,6 +120,11 @@ features! {
         /// Callers that are known by tokens, and patterns in rules.
         Tokens,
     }
+    // Release 0.6.0.
+    6 => {
+        /// Session stamps, collections of sessions, and new hashes of the same password.
+        Sessions,
+    }
 }
 
 /// The newest feature level that this build supports.

@@ -11,7 +11,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{AccountId, Millis, Role, Stamp};
+use crate::{Account, AccountId, Millis, Realm, Role, SessionStamp, Stamp};
 
 /// The collection with the items that were replaced or removed under a legal hold.
 pub const HELD_ITEMS: &str = "_held";
@@ -44,6 +44,9 @@ pub struct Collection {
     /// Set if its items have no account.
     #[serde(default)]
     pub of_realm: Option<OfRealm>,
+    /// Whether its items end with the [`SessionStamp`] of their account.
+    #[serde(default)]
+    pub sessions: bool,
 }
 
 /// The further rules of a collection of the realm.
@@ -100,6 +103,7 @@ impl Default for Collection {
             secret: None,
             unique_keys: false,
             of_realm: None,
+            sessions: false,
         }
     }
 }
@@ -250,6 +254,26 @@ pub struct ExpiryIndex {
 }
 
 impl Inventory {
+    /// Whether [`Self::end_sessions`] may change it.
+    pub fn has_sessions(&self) -> bool {
+        self.collections.values().any(|tally| tally.stamp.is_some())
+    }
+
+    /// Deletes the sessions that have ended, which are those of this revision or an earlier one.
+    /// Those of a collection that is no longer one of sessions have ended, too. Returns whether
+    /// there were any.
+    pub fn end_sessions(&mut self, realm: &Realm, account: Option<&Account>) -> bool {
+        let mut has_ended = false;
+        for (name, tally) in &mut self.collections {
+            let current = || account.map(|account| SessionStamp::of(realm, account));
+            if tally.stamp.is_some() && (tally.stamp != current() || !realm.config.has_sessions_in(name)) {
+                has_ended |= tally.items > 0;
+                tally.clear(self.revision);
+            }
+        }
+        has_ended
+    }
+
     /// Whether the item's collection was deleted after the item was written.
     pub fn has_deleted(&self, collection: &str, item: &Item) -> bool {
         let tally = self.collections.get(collection);
@@ -287,6 +311,19 @@ pub struct Tally {
     pub deleted: u64,
     /// The revision of the inventory at which the collection was last deleted.
     pub floor: u64,
+    /// Set if those above the floor are sessions.
+    pub stamp: Option<SessionStamp>,
+}
+
+impl Tally {
+    /// Deletes the items that were written up to this revision of the inventory.
+    pub fn clear(&mut self, floor: u64) {
+        *self = Tally {
+            deleted: self.deleted + self.items,
+            floor,
+            ..Tally::default()
+        };
+    }
 }
 
 /// How items move between two accounts.

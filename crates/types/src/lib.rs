@@ -41,7 +41,8 @@ pub mod realm;
 pub mod refusal;
 pub mod row_kind;
 pub mod search;
-pub mod split_mix;
+pub mod session;
+mod split_mix;
 pub mod token;
 pub mod usage;
 pub mod verification;
@@ -60,7 +61,7 @@ pub use caller_names::{
 pub use clock::{Clock, ClockDoubt, Correction, Corrections, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,
-    PasskeyDetails, PasswordUse, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
+    PasskeyDetails, PasswordSet, PasswordUse, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;
 pub use feature::{FEATURE_LEVEL, Feature};
@@ -81,6 +82,7 @@ pub use realm::{ClaimKey, Mirror, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
 pub use row_kind::{Content, Fate, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
+pub use session::SessionStamp;
 pub use split_mix::SplitMix64;
 pub use token::ConsistencyToken;
 pub use usage::{Payer, Share, Usage};

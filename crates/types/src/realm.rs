@@ -32,6 +32,9 @@ pub struct Realm {
     pub oldest_normalizer: u32,
     /// Set once the realm is deleted. It counts as purged from the beginning of its purge on.
     pub deletion: Option<Deletion>,
+    /// A part of each [`SessionStamp`](crate::SessionStamp). A new one ends all sessions.
+    #[serde(default)]
+    pub session_seed: [u8; 16],
 }
 
 /// One of the secret keys that hash identifiers in claims.
@@ -114,6 +117,13 @@ impl RealmConfig {
     /// The database that takes the writes in place of this realm.
     pub fn mirrored(&self) -> Option<&Mirror> {
         self.mirror.as_ref().filter(|mirror| !mirror.is_switched)
+    }
+
+    /// Whether a collection is declared as one of sessions.
+    pub fn has_sessions_in(&self, collection: &str) -> bool {
+        self.collections
+            .get(collection)
+            .is_some_and(|rules| rules.sessions)
     }
 
     /// The limits of this caller.

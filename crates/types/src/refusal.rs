@@ -113,6 +113,12 @@ pub enum ItemObstacle {
     AboveMaximum,
     /// It has another value.
     OtherValue,
+    /// It would be a new session, and the request has no stamp.
+    StampMissing,
+    /// The account's sessions have ended since the request's stamp was read.
+    StampOutdated,
+    /// It would be a session without an expiry.
+    LifetimeMissing,
 }
 
 /// Why a merge, or the undoing of one, is refused. *Source* is the account that is merged into the

@@ -173,7 +173,7 @@ impl PastRules {
             if rules.is_secret() || rules.may_have_tokens() {
                 self.secret.insert(name.clone());
             }
-            if !rules.feed && job.until.is_none_or(|until| time < until) {
+            if !rules.feed && !rules.sessions && job.until.is_none_or(|until| time < until) {
                 self.unseen.insert(name.clone());
             }
         }

@@ -405,12 +405,14 @@ fn code_of(reason: Reason) -> Code {
         | Reason::ItemNotACounter
         | Reason::CounterOutOfBounds
         | Reason::ItemValueMismatch
+        | Reason::SessionLifetimeMissing
         | Reason::RealmMirrored
         | Reason::AccountDiffers
         | Reason::RootKeyMissing
         | Reason::SecretsNotLost
         | Reason::ClusterReplaced
         | Reason::OperatorNeeded => Code::FailedPrecondition,
+        Reason::SessionStampMissing | Reason::SessionStampOutdated => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
         Reason::NoLeader
         | Reason::NotLeader
@@ -421,9 +423,8 @@ fn code_of(reason: Reason) -> Code {
         | Reason::ItemsMoving
         | Reason::TokenNotChecked
         | Reason::ClockSkew => Code::Unavailable,
-        Reason::Overloaded | Reason::DiskFull | Reason::RateShareUsed | Reason::StorageShareUsed => {
-            Code::ResourceExhausted
-        }
+        Reason::Overloaded | Reason::DiskFull => Code::ResourceExhausted,
+        Reason::RateShareUsed | Reason::StorageShareUsed => Code::ResourceExhausted,
         Reason::DeadlineExceeded => Code::DeadlineExceeded,
         Reason::CursorExpired => Code::OutOfRange,
         Reason::WrongCluster | Reason::RoleMissing | Reason::CallerStopped => Code::PermissionDenied,

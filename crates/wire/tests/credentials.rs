@@ -85,6 +85,7 @@ fn only_login_records_have_secrets() {
             value: new.value,
             imported: false,
             last_use_time: None,
+            password_set: None,
         };
         let bytes = |with_secrets| credentials::to_message(credential.clone(), with_secrets).encode_to_vec();
         let has_secret = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(SECRET);
@@ -118,6 +119,7 @@ fn wrong_fields_are_named() {
         request_id: REQUEST_ID.into(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     };
     assert_eq!(
         wrong_fields(credentials::revoke_credential(revoke)),

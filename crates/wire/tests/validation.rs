@@ -42,6 +42,7 @@ fn default_realm() -> Realm {
         revision: 3,
         oldest_normalizer: 1,
         deletion: None,
+        session_seed: [0; 16],
     }
 }
 

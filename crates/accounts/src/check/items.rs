@@ -1,7 +1,7 @@
 //! Checks a transaction against the realm's collections and the time. The rest of its form is
 //! checked when its message is read.
 
-use holdfast_types::{AccountId, Collection, ItemValue};
+use holdfast_types::{AccountId, Collection, ItemPlace, ItemValue};
 
 use super::{Check, WantedChange};
 use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
@@ -56,6 +56,21 @@ impl<'a> Check<'a> {
         changes
     }
 
+    pub(crate) fn kept_session(&mut self, place: Option<&ItemPlace>) {
+        if let Some(place) = place {
+            self.of_sessions(place, "kept_session.collection".to_owned());
+        }
+    }
+
+    /// Otherwise a caller would believe that the store ends this item.
+    fn of_sessions(&mut self, place: &ItemPlace, field: String) {
+        let name = &place.collection;
+        let why = format_args!(
+            "is only for sessions, and the collection \"{name}\" is not declared with `sessions`"
+        );
+        self.require(self.ctx.realm.config.has_sessions_in(name), field, why);
+    }
+
     /// Puts a text before the fields of the violations from this position on.
     fn prefix_fields(&mut self, first: usize, prefix: std::fmt::Arguments<'_>) {
         for violation in &mut self.violations[first..] {
@@ -100,7 +115,11 @@ impl<'a> Check<'a> {
                 value,
                 expiry,
                 restored,
+                stamp,
             } => {
+                if stamp.is_some() {
+                    self.of_sessions(&step.place, step.path.field("session_stamp"));
+                }
                 let limit = restored.map_or(collection.value_bytes_max, |_| ITEM_VALUE_BYTES_MAX);
                 self.item_value(step, value, limit);
                 // An operator may restore an expiry from before the limit was lowered.

@@ -33,11 +33,16 @@ impl Hash {
             etag,
             display_name,
             value,
+            same_password,
+            kept_session: _,
         } = replacement;
         self.bytes(id.as_bytes());
         self.option(etag.as_deref(), Self::text);
         self.text(display_name);
         self.option(value.as_ref(), Self::credential_value);
+        if *same_password {
+            self.tag(1);
+        }
     }
 
     pub(super) fn login(&mut self, login: &Login) {
@@ -234,10 +239,11 @@ pub(super) mod tests {
         ]
     }
 
-    /// Operations that differ in one part each.
-    pub(in crate::digest) fn operations() -> Vec<Operation> {
-        let id = CredentialId::from_bytes([1; 16]);
-        let hash = |text: &str| CredentialValue::PasswordHash(Secret(text.into()));
+    fn hash(text: &str) -> CredentialValue {
+        CredentialValue::PasswordHash(Secret(text.into()))
+    }
+
+    fn values() -> [CredentialValue; 7] {
         let passkey = |sign_count| {
             CredentialValue::Passkey(Passkey {
                 raw_id: vec![1],
@@ -260,7 +266,7 @@ pub(super) mod tests {
             hash: Secret("a".into()),
             use_time: None,
         }]);
-        let values = [
+        [
             hash("a"),
             hash("b"),
             passkey(1),
@@ -268,14 +274,20 @@ pub(super) mod tests {
             totp(TotpAlgorithm::Sha1),
             totp(TotpAlgorithm::Sha256),
             codes,
-        ];
+        ]
+    }
 
+    /// Operations that differ in one part each.
+    pub(in crate::digest) fn operations() -> Vec<Operation> {
+        let id = CredentialId::from_bytes([1; 16]);
         let replace = |etag: Option<&str>, value| {
             Operation::ReplaceCredential(ReplaceCredential {
                 id,
                 etag: etag.map(str::to_owned),
                 display_name: String::new(),
                 value,
+                kept_session: None,
+                same_password: false,
             })
         };
         let login = |succeeded, used| {
@@ -286,14 +298,18 @@ pub(super) mod tests {
                 ..Login::default()
             })
         };
-        let mut all: Vec<Operation> = values.into_iter().map(add).collect();
+        let mut all: Vec<Operation> = values().into_iter().map(add).collect();
         all.extend([
             import(hash("a")),
             import(hash("b")),
             replace(None, None),
             replace(Some("1"), None),
             replace(None, Some(hash("a"))),
-            Operation::RevokeCredential { id, etag: None },
+            Operation::RevokeCredential {
+                id,
+                etag: None,
+                kept_session: None,
+            },
             login(true, None),
             login(false, None),
         ]);

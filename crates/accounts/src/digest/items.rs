@@ -52,7 +52,12 @@ impl Hash {
                 value,
                 expiry,
                 restored,
+                stamp,
             } => {
+                if let Some(stamp) = stamp {
+                    self.tag(9);
+                    self.bytes(&stamp.0);
+                }
                 self.tag(2);
                 self.item_value(value);
                 self.expiry(*expiry);

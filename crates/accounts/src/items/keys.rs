@@ -50,19 +50,25 @@ pub enum Keyed {
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn look_up_item<V: View>(view: &V, place: &ItemPlace, log_clock: Millis) -> Result<Keyed, V::Error> {
+pub fn look_up_item<V: View>(
+    view: &V,
+    realm: &Realm,
+    place: &ItemPlace,
+    log_clock: Millis,
+) -> Result<Keyed, V::Error> {
     let Some(claim) = view.claim(&key_claim(place))? else {
         return Ok(Keyed::Nothing);
     };
     let key = ItemKey::new(&claim.value.owner, place);
     let inventory = view.get::<kind::Inventory>(&key.account)?.map(|row| row.value);
     let item = view.get::<kind::Item>(&key)?.map(|row| row.value);
-    let state = view.standing(&key.account)?.map(|row| row.value.state());
-    let (Some(inventory), Some(item), Some(state)) = (inventory, item, state) else {
+    let account = view.standing(&key.account)?.map(|row| row.value);
+    let (Some(mut inventory), Some(item), Some(account)) = (inventory, item, account) else {
         return Ok(Keyed::Nothing);
     };
+    inventory.end_sessions(realm, Some(&account));
     Ok(if super::is_listed(&inventory, place, &item, log_clock) {
-        Keyed::Item(key.account, state, item)
+        Keyed::Item(key.account, account.state(), item)
     } else if inventory.moving.is_some() && inventory.has(&place.collection, &item, log_clock) {
         Keyed::Moving
     } else {

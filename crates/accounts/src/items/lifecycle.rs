@@ -53,7 +53,9 @@ pub(crate) fn merge<V: View>(
     let config = &draft.ctx.realm.config;
     for (name, tally) in draft.inventory(merged).collections.clone() {
         let is_internal = ItemPlace::new(&name, "").is_internal();
-        if tally.items > 0 && !is_internal && on_merge(config, &name) != OnMerge::SetAside {
+        // A merge ends sessions as a ban does, whoever may write them.
+        let is_data = !is_internal && tally.stamp.is_none();
+        if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
             draft.need(Right::MergeItems(name));
         }
     }

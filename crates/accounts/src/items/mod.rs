@@ -17,17 +17,20 @@
 mod expiries;
 mod keys;
 mod lifecycle;
+mod sessions;
 mod taken;
 mod working_set;
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Moving, OnMerge, RealmConfig,
-    Refusal,
+    AccountId, AccountState, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Moving, OnMerge, Realm,
+    RealmConfig, Refusal,
 };
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
 pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
+pub(crate) use self::sessions::keep as keep_session;
+pub use self::sessions::settled;
 pub use self::taken::taken_by;
 pub(crate) use self::working_set::{WorkingSet, earliest};
 use crate::lookup::stored_id;
@@ -45,12 +48,13 @@ pub enum Found<T> {
     Moving,
 }
 
-/// Reads an item. Only a miss reads the account, to tell why there is none.
+/// Reads an item. Only a session needs the account, and a miss, to tell why there is none.
 ///
 /// # Errors
 /// If a row cannot be read.
 pub fn find_item<V: View>(
     view: &V,
+    realm: &Realm,
     key: &ItemKey,
     log_clock: Millis,
 ) -> Result<Found<Option<Item>>, V::Error> {
@@ -59,10 +63,14 @@ pub fn find_item<V: View>(
         Ok(item.filter(|item| is_listed(inventory, &key.place, item, log_clock)))
     };
     let inventory = view.get::<kind::Inventory>(&key.account)?.map(|row| row.value);
-    if let Some(item) = read(&inventory.unwrap_or_default(), key)? {
+    let mut inventory = inventory.unwrap_or_default();
+    inventory
+        .collections
+        .retain(|name, _| *name == key.place.collection);
+    if let Some(item) = read(&settled(view, realm, &key.account, inventory)?, key)? {
         return Ok(Found::In(key.account.clone(), Some(item)));
     }
-    Ok(match find_inventory(view, &key.account)? {
+    Ok(match find_inventory(view, realm, &key.account)? {
         Found::In(id, _) if id == key.account => Found::In(id, None),
         Found::In(id, inventory) => {
             let item = read(&inventory, &ItemKey::new(&id, &key.place))?;
@@ -77,7 +85,11 @@ pub fn find_item<V: View>(
 ///
 /// # Errors
 /// If a row cannot be read.
-pub fn find_inventory<V: View>(view: &V, id: &AccountId) -> Result<Found<Inventory>, V::Error> {
+pub fn find_inventory<V: View>(
+    view: &V,
+    realm: &Realm,
+    id: &AccountId,
+) -> Result<Found<Inventory>, V::Error> {
     let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
     if !id.is_realm()
         && let Err(refusal) = require_usable(view.standing(&id)?.map(|account| account.value.state()))
@@ -85,7 +97,7 @@ pub fn find_inventory<V: View>(view: &V, id: &AccountId) -> Result<Found<Invento
         return Ok(Found::Refused(refusal));
     }
     let inventory = view.get::<kind::Inventory>(&id)?.map(|row| row.value);
-    Ok(match inventory.unwrap_or_default() {
+    Ok(match settled(view, realm, &id, inventory.unwrap_or_default())? {
         inventory if inventory.moving.is_some() => Found::Moving,
         inventory => Found::In(id, inventory),
     })

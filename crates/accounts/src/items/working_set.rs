@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_markers::planted;
 use holdfast_types::{
     Account, AccountId, Actor, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection,
-    Tally, Usage,
+    SessionStamp, Tally, Usage,
 };
 
 use super::item_bytes;
@@ -36,6 +37,8 @@ struct Opened {
     /// Its revision is the next one already.
     inventory: Inventory,
     is_changed: bool,
+    /// Whether sessions have ended whose rows no pass has been asked to remove.
+    has_ended_sessions: bool,
     changes: Vec<ItemChange>,
 }
 
@@ -44,22 +47,36 @@ impl<V: View> Draft<'_, V> {
     /// methods need this first.
     pub(crate) fn open_items(&mut self, id: &AccountId) -> Result<Option<&Account>, Stop<V::Error>> {
         if !self.working_set.accounts.contains_key(id) {
-            let stored = self.find::<kind::Inventory>(id)?;
+            let mut stored = self.find::<kind::Inventory>(id)?;
+            let account = match id.is_realm() {
+                true => Some(Account::of_realm()),
+                false => self.standing(id)?,
+            };
+            let is_blind = planted!("extension-revives-a-session");
+            let has_ended_sessions = (stored.as_mut().filter(|_| !is_blind))
+                .is_some_and(|stored| stored.end_sessions(self.ctx.realm, account.as_ref()));
             let mut inventory = stored.clone().unwrap_or_default();
             inventory.revision += 1;
             let opened = Opened {
-                account: match id.is_realm() {
-                    true => Some(Account::of_realm()),
-                    false => self.standing(id)?,
-                },
+                account,
                 stored,
                 inventory,
+                has_ended_sessions,
                 is_changed: false,
                 changes: Vec::new(),
             };
             self.working_set.accounts.insert(id.clone(), opened);
         }
         Ok(self.working_set.accounts[id].account.as_ref())
+    }
+
+    /// Goes on with the account as the plan leaves it. The plan must not have written its items.
+    pub(super) fn reopen_items(&mut self, after: &Account) {
+        let (realm, opened) = (self.ctx.realm, self.opened(&after.id));
+        opened.inventory.revision -= 1;
+        opened.has_ended_sessions |= opened.inventory.end_sessions(realm, Some(after));
+        opened.inventory.revision += 1;
+        opened.account = Some(after.clone());
     }
 
     /// The inventory as the plan leaves it so far, with the revision of the plan's items.
@@ -208,6 +225,10 @@ impl<V: View> Draft<'_, V> {
 
     fn write_item(&mut self, key: &ItemKey, old: Option<&Item>, mut new: Option<Item>) {
         let ItemKey { account, place } = key;
+        let realm = self.ctx.realm;
+        let owner = self.working_set.accounts[account].account.as_ref();
+        let owner = owner.filter(|_| new.is_some() && realm.config.has_sessions_in(&place.collection));
+        let stamp = owner.map(|owner| SessionStamp::of(realm, owner));
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
         match old {
@@ -221,6 +242,7 @@ impl<V: View> Draft<'_, V> {
         if let Some(new) = &mut new {
             new.revision = inventory.revision;
             tally.items += 1;
+            tally.stamp = stamp;
             tally.claimed += u64::from(new.is_claimed);
         }
         if account.is_realm() {
@@ -260,9 +282,7 @@ impl<V: View> Draft<'_, V> {
         let inventory = self.inventory_mut(id);
         for (name, tally) in &mut inventory.collections {
             if has_items(name, tally) {
-                tally.deleted += std::mem::take(&mut tally.items);
-                tally.claimed = 0;
-                tally.floor = inventory.revision;
+                tally.clear(inventory.revision);
             }
         }
         self.want_pass(id, now);
@@ -322,6 +342,11 @@ impl<V: View> Draft<'_, V> {
     /// Writes the items, their inventories and their deadlines, and returns their events. `after`
     /// is the request's account after the plan.
     pub(crate) fn close_items(&mut self, after: &Account) -> Vec<ChangeEvent> {
+        let mut opened = Vec::from_iter(&self.working_set.accounts);
+        opened.retain(|(_, one)| one.is_changed && one.has_ended_sessions);
+        for id in Vec::from_iter(opened.into_iter().map(|(id, _)| id.clone())) {
+            self.want_pass(&id, self.ctx.now);
+        }
         let WorkingSet {
             accounts,
             mut items,

@@ -2,7 +2,7 @@
 //! account's row gets a new revision, so that the change has a place in the account's history.
 
 use holdfast_types::{
-    Account, AccountId, Credential, CredentialId, CredentialValue, FieldViolation, Millis, Refusal,
+    Account, AccountId, Credential, CredentialId, CredentialValue, Feature, FieldViolation, Millis, Refusal,
     Rejection, Secret,
 };
 
@@ -40,6 +40,7 @@ pub(super) fn added(id: CredentialId, new: &NewCredential, now: Millis, imported
         update_time: now,
         last_use_time: None,
         imported,
+        password_set: None,
         value: new.value.clone(),
     }
 }
@@ -53,6 +54,8 @@ pub(crate) fn replace_credential<V: View>(
         etag,
         display_name,
         value,
+        same_password,
+        kept_session: _,
     } = replacement;
     draft.check.credential(display_name, value.as_ref());
     draft.check.finish()?;
@@ -72,7 +75,13 @@ pub(crate) fn replace_credential<V: View>(
         }
     }
     let value = value.as_ref().unwrap_or(&old.value).clone();
-    replace(&mut credentials[at], value, draft.ctx.now, false);
+    let is_same = *same_password || has_same_secrets(&old.value, &value);
+    let is_password = matches!(value, CredentialValue::PasswordHash(_));
+    if is_password && is_same && draft.has(Feature::Sessions) {
+        keep_password(&mut credentials[at], value, draft.ctx.now);
+    } else {
+        replace(&mut credentials[at], value, draft.ctx.now, false);
+    }
     credentials[at].display_name.clone_from(display_name);
     Ok(changed(draft, account, credentials))
 }
@@ -83,9 +92,14 @@ pub(super) fn replace(credential: &mut Credential, value: CredentialValue, now: 
         credential.last_use_time = None;
         credential.imported = imported;
     }
-    credential.revision += 1;
-    credential.update_time = now;
-    credential.value = value;
+    credential.password_set = None;
+    (credential.revision, credential.update_time, credential.value) = (credential.revision + 1, now, value);
+}
+
+/// Gives a password its next revision, which only has another hash or name.
+fn keep_password(credential: &mut Credential, value: CredentialValue, now: Millis) {
+    credential.password_set = Some(credential.last_real_change());
+    (credential.revision, credential.update_time, credential.value) = (credential.revision + 1, now, value);
 }
 
 /// Sets the password of the request's account. `id` is that of a first one.
@@ -109,6 +123,8 @@ pub(super) fn set_password<V: View>(
     }
     let account = &draft.request.account;
     store(draft, account, credentials);
+    // Also a first one: a stranger may have signed up with this address, and logged in another way.
+    draft.end_sessions(account);
     Ok(())
 }
 

@@ -6,6 +6,7 @@
 //! Each account is a [`Party`], whether the request has one or many. All of them pass a stage
 //! before any enters the next, and their rows are those of one plan.
 
+mod sessions;
 mod steps;
 
 use holdfast_markers::{planted, reached};
@@ -265,6 +266,7 @@ impl<'t> Party<'t> {
             if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
                 continue;
             }
+            sessions::admit(draft, step, &mut progress.removed_sessions)?;
             if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
             {
                 let before = draft.item(key)?;

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_types::{AccountId, Feature, ItemPlace, ItemValue, Millis, Stamp};
+use holdfast_types::{AccountId, Feature, ItemPlace, ItemValue, Millis, SessionStamp, Stamp};
 
 use super::{ChangeIdentifiers, NewAccount, Update};
 use crate::ExpiryKey;
@@ -173,6 +173,8 @@ pub enum ItemAction {
         expiry: Expiry,
         /// Its update time, if it comes back from an export.
         restored: Option<Millis>,
+        /// What lets it make a session.
+        stamp: Option<SessionStamp>,
     },
     /// It must exist, and keeps what is not given.
     Update {
@@ -226,6 +228,7 @@ impl ItemAction {
     pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
         let is_alone = path == StepPath::Alone;
         match self {
+            Self::Put { stamp: Some(_), .. } => Feature::Sessions,
             Self::Update { expiry, .. } if *expiry == Expiry::Never => Feature::RealmItems,
             Self::Update { .. } => Feature::Transactions,
             Self::Take if !is_alone => Feature::RealmItems,

@@ -1,16 +1,17 @@
 //! What follows from a change, whichever operation has made it.
 //!
 //! An operation only says what an account and its credentials are afterwards. These modules compare
-//! that with what was before, and add the consequences to the plan: deadlines, ended codes, the
-//! claims and the use of secrets, kept revisions, entries of the ledger, and the rights that the
-//! caller needs. So a rule holds through replacements, merges and imports alike, and a new
-//! operation opens no detour.
+//! that with what was before, and add the consequences to the plan: deadlines, ended codes and
+//! sessions, the claims and the use of secrets, kept revisions, entries of the ledger, and the
+//! rights that the caller needs. So a rule holds through replacements, merges and imports alike,
+//! and a new operation opens no detour.
 
 mod codes;
 mod deadlines;
 mod erasures;
 mod holds;
 mod passkeys;
+mod sessions;
 mod usage;
 
 use holdfast_types::{
@@ -44,9 +45,11 @@ pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) ->
         if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
             draft.need(Right::LetIn);
         }
+        sessions::after_credentials(draft, change);
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
         let old = password(&change.before);
-        if !is_new && old != password(&change.after) {
+        let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
+        if !is_new && old != password(&change.after) && !change.after.iter().any(is_rehash) {
             codes::after_new_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
             forget_failures(draft, &change.account)?;
         }
@@ -57,9 +60,11 @@ pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) ->
 /// Adds what follows from a change of an account's record.
 pub(crate) fn account<V: View>(
     draft: &mut Draft<'_, V>,
+    kind: ChangeKind,
     before: Option<&Account>,
     after: &mut Account,
 ) -> Result<(), Stop<V::Error>> {
+    sessions::settle(draft, kind, before, after);
     deadlines::settle(draft, before, after);
     holds::settle(draft, before, after);
     erasures::settle(draft, before, after)?;

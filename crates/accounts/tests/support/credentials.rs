@@ -43,10 +43,13 @@ impl World {
                 etag,
                 display_name: option(content, "name").unwrap_or_default().into(),
                 value: value(&content[1..]),
+                kept_session: None,
+                same_password: false,
             }),
             "revoke-credential" => Operation::RevokeCredential {
                 id: self.credential_id(content[0]),
                 etag: None,
+                kept_session: None,
             },
             "record" => Operation::RecordLogin(self.login_to_record(content, etag)),
             _ => return None,

@@ -55,6 +55,7 @@ impl World {
             revision: 1,
             oldest_normalizer: 1,
             deletion: None,
+            session_seed: [0; 16],
         };
         World {
             realm,

@@ -208,7 +208,7 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                     _,
                     "TransferLeadership" | "Drain" | "FinalizeUpgrade" | "TriggerSnapshot" | "SetLogLevel"
                     | "RecordBackup" | "ReleaseState" | "Forget" | "RotateKeys" | "DeleteConsumer"
-                    | "InitCluster" | "GiveUpSecrets" | "ConfirmTime",
+                    | "InitCluster" | "GiveUpSecrets" | "ConfirmTime" | "EndRealmSessions",
                 ) => assert!(has("context", Type::Message), "{what}"),
                 // Repeating it changes nothing, and no other change of the rules may delay it.
                 ("AccessService", "RevokeCertificate" | "StopCaller") => {

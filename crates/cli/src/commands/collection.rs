@@ -59,6 +59,10 @@ pub(crate) struct Set {
     /// chosen only when the collection is declared [at first: false].
     #[arg(long, value_name = "BOOL")]
     unique_keys: Option<bool>,
+    /// Its items are sessions, which end with a ban or a new password. This needs --default-ttl,
+    /// and can be chosen only when the collection is declared.
+    #[arg(long)]
+    sessions: bool,
     /// Whose items it has. This can be chosen only when the collection is declared [at first:
     /// account].
     #[arg(long, value_enum)]
@@ -144,6 +148,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "UNIQUE KEYS",
             "OWNER",
             "TTL MAX",
+            "SESSIONS",
         ];
         output::table(&head, config.collections.iter().map(row).collect())
     })
@@ -169,6 +174,7 @@ impl Set {
         collection.feed = self.feed.unwrap_or(collection.feed);
         collection.secret = self.secret.or(collection.secret);
         collection.unique_keys = self.unique_keys.or(collection.unique_keys);
+        collection.sessions = self.sessions.then_some(true).or(collection.sessions);
         if let Some(ttl) = self.default_ttl {
             collection.default_ttl = (!ttl.is_zero()).then(|| time::duration(ttl));
         }
@@ -222,5 +228,6 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
         collection.unique_keys().to_string(),
         owner.to_owned(),
         ttl_max.map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
+        collection.sessions().to_string(),
     ]
 }

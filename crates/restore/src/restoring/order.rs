@@ -58,6 +58,8 @@ pub struct Order {
     pub sparing: Sparing,
     /// For how long nothing is purged, in milliseconds.
     pub pause_ms: u64,
+    /// Whether the sessions of the restored state go on, although some may have ended since.
+    pub keeps_sessions: bool,
     /// Who has decided that, and why.
     pub actor: Actor,
     /// The root keys.
@@ -79,6 +81,7 @@ impl Order {
             spared: BTreeSet::new(),
             sparing: Sparing::default(),
             pause_ms: 0,
+            keeps_sessions: false,
             actor: Actor::default(),
             root: RootKeyChoice::default(),
         }

@@ -115,6 +115,8 @@ impl<'o> Asked<'o> {
         }
         Box::pin(self.check_sparing(around)).await?;
         self.decisions.extend(order.sparing.decisions());
+        self.decisions
+            .extend(order.keeps_sessions.then(|| json!({ "keep_sessions": true })));
         Ok(Restore { asked: self, fence })
     }
 

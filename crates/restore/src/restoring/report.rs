@@ -26,6 +26,8 @@ pub struct Report {
     pub changes: Changes,
     /// What the new cluster is. `None`: it has no purpose.
     pub descent: Option<Descent>,
+    /// Whether the sessions of the restored state go on.
+    pub has_kept_sessions: bool,
     /// Whether the clusters that it replaces have a fence.
     pub is_fenced: bool,
 }

@@ -368,7 +368,7 @@ pub(super) fn has_same_secret(one: &Credential, other: &Credential) -> bool {
             .iter()
             .map(|code| &code.hash)
             .eq(other.iter().map(|code| &code.hash)),
-        (one, other) => one == other,
+        (first, second) => first == second || one.is_rehash_of(other) || other.is_rehash_of(one),
     }
 }
 

@@ -48,6 +48,7 @@ pub(super) fn realm(number: u32) -> Realm {
         revision: 1,
         oldest_normalizer: 1,
         deletion: None,
+        session_seed: [0; 16],
     }
 }
 
@@ -68,6 +69,7 @@ pub(super) fn plain_account(id: &str) -> Account {
         merge: None,
         create_time: Millis(1),
         update_time: Millis(1),
+        sessions_ended_revision: 0,
     }
 }
 
@@ -204,6 +206,7 @@ pub(super) fn account() -> impl Strategy<Value = Account> {
             merge,
             create_time,
             update_time,
+            sessions_ended_revision: 0,
         },
     )
 }
@@ -303,6 +306,7 @@ pub(super) fn credentials() -> impl Strategy<Value = Vec<Credential>> {
                     create_time,
                     update_time,
                     value,
+                    password_set: None,
                 }
             },
         );
@@ -599,6 +603,7 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                 revision,
                 oldest_normalizer,
                 deletion: None,
+                session_seed: [0; 16],
             },
         )
 }

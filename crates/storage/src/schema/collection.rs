@@ -22,6 +22,7 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
         feed: collection.feed,
         secret: collection.secret,
         unique_keys: collection.unique_keys,
+        sessions: collection.sessions,
         of_realm: collection.of_realm.map(|rules| proto::OfRealm {
             ttl_max_ms: rules.ttl_max_ms,
             no_personal_data: rules.no_personal_data,
@@ -52,6 +53,7 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
         feed: stored.feed,
         secret: stored.secret,
         unique_keys: stored.unique_keys,
+        sessions: stored.sessions,
         of_realm: stored.of_realm.map(|rules| OfRealm {
             ttl_max_ms: rules.ttl_max_ms,
             no_personal_data: rules.no_personal_data,

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use holdfast_types::{
-    AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Passkey, PasskeyDetails, Realm,
-    RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
+    AccountId, Credential, CredentialId, CredentialValue, Family, Millis, Passkey, PasskeyDetails,
+    PasswordSet, Realm, RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
 };
 
 use super::{Damaged, account, array, bytes, message};
@@ -42,6 +42,10 @@ fn to_proto(credential: &Credential) -> proto::Credential {
         update_time_ms: credential.update_time.0,
         last_use_time_ms: credential.last_use_time.map(|time| time.0),
         imported: Some(credential.imported).filter(|imported| *imported != (credential.revision == 1)),
+        password_set: credential.password_set.map(|set| proto::PasswordSet {
+            revision: set.revision,
+            time_ms: set.time.0,
+        }),
         value: Some(match &credential.value {
             CredentialValue::PasswordHash(hash) => {
                 Value::PasswordHash(proto::PasswordHash { hash: hash.0.clone() })
@@ -81,6 +85,10 @@ fn from_proto(credential: proto::Credential) -> Result<Credential, Damaged> {
         last_use_time: credential.last_use_time_ms.map(Millis),
         // Release 0.2.0 did not record this. Its imports may continue, but undo no replacement.
         imported: credential.imported.unwrap_or(credential.revision == 1),
+        password_set: credential.password_set.map(|set| PasswordSet {
+            revision: set.revision,
+            time: Millis(set.time_ms),
+        }),
         value: match value {
             Value::PasswordHash(password) => CredentialValue::PasswordHash(Secret(password.hash)),
             Value::Passkey(passkey) => CredentialValue::Passkey(passkey_from_proto(passkey)),
@@ -189,6 +197,7 @@ mod tests {
                 last_use_time: None,
                 imported: false,
                 value,
+                password_set: None,
             };
             let head = format!("0a10{}10021a016e20032804", "01".repeat(16));
             let record = hex(&encode(&[credential]));

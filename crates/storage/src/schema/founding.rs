@@ -64,6 +64,7 @@ pub fn fresh_realm(id: RealmId) -> Result<Realm, getrandom::Error> {
         revision: 1,
         oldest_normalizer: NORMALIZER_VERSION,
         deletion: None,
+        session_seed: [0; 16],
     })
 }
 

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use holdfast_accounts::ItemKey;
 use holdfast_types::{
     AccountId, ExpiryIndex, Family, Inventory, Item, ItemPlace, ItemValue, Millis, Moving, Realm, RowKind,
-    Stamp, Tally,
+    SessionStamp, Stamp, Tally,
 };
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{Census, KeyRange, Scanned, Scope, census_step, inventory, next_move, scan, tidy_step};
-use super::{Damaged, account, bytes, credential, message};
+use super::{Damaged, account, array, bytes, credential, message};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Item;
@@ -93,24 +93,17 @@ pub fn decode(record: Bytes) -> Result<Item, Damaged> {
 /// Encodes the record of an inventory.
 pub fn encode_inventory(inventory: &Inventory) -> Bytes {
     use proto::inventory::Moving as Stored;
-    let tally = |(
-        name,
-        &Tally {
-            items,
-            deleted,
-            floor,
-            claimed,
-        },
-    ): (&String, &Tally)| {
-        (
-            name.clone(),
-            proto::Tally {
-                items,
-                deleted,
-                floor,
-                claimed,
-            },
-        )
+    let tally = |(name, tally): (&String, &Tally)| {
+        let stored = proto::Tally {
+            items: tally.items,
+            deleted: tally.deleted,
+            floor: tally.floor,
+            claimed: tally.claimed,
+            session_stamp: tally
+                .stamp
+                .map_or(Bytes::new(), |stamp| Bytes::copy_from_slice(&stamp.0)),
+        };
+        (name.clone(), stored)
     };
     let visited = inventory.visited.clone();
     let expiries = Some(inventory.expiries).filter(|index| *index != ExpiryIndex::default());
@@ -142,28 +135,25 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
 pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     use proto::inventory::Moving as Stored;
     let stored: proto::Inventory = message(FAMILY, record)?;
-    let tally = |(
-        name,
-        proto::Tally {
-            items,
-            deleted,
-            floor,
-            claimed,
-        },
-    )| {
-        (
-            name,
-            Tally {
-                items,
-                deleted,
-                floor,
-                claimed,
-            },
-        )
+    let tally = |(name, stored): (String, proto::Tally)| {
+        let stamp = Some(&stored.session_stamp).filter(|stamp| !stamp.is_empty());
+        let stamp = stamp.map(|stamp| array(FAMILY, "a session stamp", stamp));
+        let tally = Tally {
+            items: stored.items,
+            deleted: stored.deleted,
+            floor: stored.floor,
+            claimed: stored.claimed,
+            stamp: stamp.transpose()?.map(SessionStamp),
+        };
+        Ok::<_, Damaged>((name, tally))
     };
     Ok(Inventory {
         revision: stored.revision,
-        collections: stored.collections.into_iter().map(tally).collect(),
+        collections: stored
+            .collections
+            .into_iter()
+            .map(tally)
+            .collect::<Result<_, _>>()?,
         is_set_aside: stored.is_set_aside,
         moving: match stored.moving {
             Some(Stored::ToSurvivor(id)) => Some(Moving::ToSurvivor(account_id(id)?)),
@@ -255,12 +245,47 @@ mod tests {
     }
 
     #[test]
+    fn golden_bytes_of_sessions() {
+        use crate::schema::{collection, realm};
+        let seeded = [&realm::encode(&arbitrary::realm(7))[..], b"\x4a\x10", &[9; 16]].concat();
+        let realm = realm::decode(seeded.into()).unwrap();
+        assert_eq!(
+            realm::decode(realm::encode(&realm)).unwrap().session_seed,
+            [9; 16]
+        );
+
+        let stored = Bytes::from_static(b"\x08\x05\x50\x04");
+        let account = account::decode(AccountId::new("ann").unwrap(), stored.clone()).unwrap();
+        assert_eq!(
+            (account.sessions_ended_revision, account::encode(&account)),
+            (4, stored)
+        );
+        let stamp = SessionStamp::of(&realm, &account);
+        assert_eq!(stamp.to_string(), "35759c48d9d1478574324b41ac5ed26a");
+
+        let stored = Bytes::from([&b"\x12\x19\x0a\x01a\x12\x14\x08\x03\x2a\x10"[..], &stamp.0].concat());
+        let inventory = decode_inventory(stored.clone()).unwrap();
+        assert_eq!(
+            (inventory.collections["a"].stamp, encode_inventory(&inventory)),
+            (Some(stamp), stored)
+        );
+
+        let stored = Bytes::from_static(b"\x40\x03\x60\x01");
+        let rules = collection::from_proto(message(FAMILY, stored.clone()).unwrap()).unwrap();
+        assert_eq!(
+            (rules.sessions, bytes(&collection::to_proto(&rules))),
+            (true, stored)
+        );
+    }
+
+    #[test]
     fn golden_bytes_of_an_inventory() {
         let tally = Tally {
             items: 2,
             deleted: 3,
             floor: 4,
             claimed: 0,
+            stamp: None,
         };
         let inventory = Inventory {
             revision: 1,

@@ -88,13 +88,26 @@ pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
 
 /// The realm with another state of its deletion, and the mutation that changes it.
 pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (Realm, Mutation) {
-    let after = Realm {
+    let mut after = Realm {
         deletion,
         revision: before.value.revision + 1,
         ..before.value.clone()
     };
+    if deletion.is_some() && before.value.deletion.is_none() {
+        // Its undoing must bring back no session.
+        let next = blake3::derive_key("holdfast 2027 next session seed", &after.session_seed);
+        after.session_seed.copy_from_slice(&next[..16]);
+    }
     let mutation = change(before, &after);
     (after, mutation)
+}
+
+/// The mutation that ends all sessions of a realm. The seed is random, because another generation
+/// of the cluster must not come to the same one.
+pub fn end_sessions(before: &Versioned<Realm>) -> Result<Mutation, getrandom::Error> {
+    let mut after = before.value.clone();
+    getrandom::fill(&mut after.session_seed)?;
+    Ok(change(before, &after))
 }
 
 /// A guard that holds while the realm is as it was read. Everything evaluated under its rules and
@@ -184,6 +197,10 @@ pub fn encode(realm: &Realm) -> Bytes {
             retention: retaining::rules_to_proto(&config.retention),
         }),
         deletion: realm.deletion.map(account::deletion_to_proto),
+        session_seed: match realm.session_seed == [0; 16] {
+            true => Bytes::new(),
+            false => Bytes::copy_from_slice(&realm.session_seed),
+        },
         revision: realm.revision,
         // The first version is stored as 0, like a record of release 0.1.0.
         oldest_normalizer: match realm.oldest_normalizer {
@@ -251,6 +268,10 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
         deletion: realm.deletion.map(account::deletion_from_proto),
         revision: realm.revision,
         oldest_normalizer: realm.oldest_normalizer.max(1),
+        session_seed: match realm.session_seed.is_empty() {
+            true => [0; 16],
+            false => array(FAMILY, "a seed of sessions", &realm.session_seed)?,
+        },
     })
 }
 

@@ -61,6 +61,7 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
         feed: message.feed,
         secret: message.secret,
         unique_keys: message.unique_keys(),
+        sessions: message.sessions(),
         on_merge: match v1::OnMerge::try_from(message.on_merge) {
             Ok(v1::OnMerge::Unspecified | v1::OnMerge::Move) => OnMerge::Move,
             Ok(v1::OnMerge::SetAside) => OnMerge::SetAside,
@@ -70,6 +71,27 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
                 OnMerge::Move
             }
         },
+    }
+}
+
+/// Sets the rules that `said` leaves open: as they were, or as sessions need them.
+pub(super) fn complete(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
+    if let Some(old) = old {
+        rules.sessions = said.sessions.unwrap_or(old.sessions);
+        rules.unique_keys = said.unique_keys.unwrap_or(old.unique_keys);
+        if said.owner() == v1::CollectionOwner::Unspecified && old.of_realm.is_some() {
+            rules.of_realm = old.of_realm;
+            if said.items_max == 0 {
+                rules.items_max = old.items_max;
+            }
+        }
+    }
+    if rules.sessions {
+        rules.unique_keys = said.unique_keys.unwrap_or(true);
+        rules.secret = said.secret.or(Some(true));
+        if said.on_merge() == v1::OnMerge::Unspecified {
+            rules.on_merge = OnMerge::Delete;
+        }
     }
 }
 
@@ -125,6 +147,7 @@ pub(super) fn to_message(collection: &Collection) -> v1::Collection {
         feed: collection.feed,
         secret: collection.secret,
         unique_keys: collection.unique_keys.then_some(true),
+        sessions: collection.sessions.then_some(true),
         owner: collection
             .of_realm
             .map_or(0, |_| v1::CollectionOwner::Realm.into()),

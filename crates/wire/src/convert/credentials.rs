@@ -10,8 +10,8 @@ use holdfast_accounts::normalize::check_issuer;
 use holdfast_accounts::{LoginName, NewCredential, Operation, ReplaceCredential};
 use holdfast_types::{
     Account, AccountId, Actor, Credential, CredentialId, CredentialKind, CredentialValue, Identifier,
-    IdentifierKind, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId, RecoveryCode, Rejection,
-    Secret, Totp, TotpAlgorithm,
+    IdentifierKind, ItemPlace, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId, RecoveryCode,
+    Rejection, Secret, Totp, TotpAlgorithm,
 };
 
 pub use self::logins::{complete_login, record_login};
@@ -72,6 +72,18 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Mutat
     let id = credential_id(&mut check, "credential_id", &message.credential_id);
     let credential = check.required("credential", message.credential);
     let etag = etag(message.etag);
+    let kept_session = kept_session(&mut check, message.kept_session);
+    let same_password = message.same_password;
+    let value = credential.as_ref().and_then(|one| one.value.as_ref());
+    if same_password && !matches!(value, Some(v1::credential::Value::PasswordHash(_))) {
+        check.wrong("same_password", "needs a `credential` with a `password_hash`");
+    }
+    if same_password && etag.is_none() {
+        check.wrong(
+            "etag",
+            "is required with `same_password`, or the old password might replace a new one",
+        );
+    }
     let replacement = id.zip(credential).and_then(|(id, credential)| {
         let value = match credential.value {
             Some(value) => Some(read_value(&mut check, "credential", value)?),
@@ -82,6 +94,8 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Mutat
             etag,
             display_name: credential.display_name,
             value,
+            same_password,
+            kept_session,
         })
     });
     let request_id = check.request_id("request_id", &message.request_id);
@@ -97,11 +111,20 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<Mutatio
     let id = credential_id(&mut check, "credential_id", &message.credential_id);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
+    let kept_session = kept_session(&mut check, message.kept_session);
     let operation = id.map(|id| Operation::RevokeCredential {
         id,
+        kept_session,
         etag: etag(message.account_etag),
     });
     finish(check, name, request_id, actor, operation)
+}
+
+fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<ItemPlace> {
+    let v1::KeptSession { collection, key } = message?;
+    check.collection("kept_session.collection", &collection);
+    check.item_key("kept_session.key", &key);
+    Some(ItemPlace { collection, key })
 }
 
 /// A ListCredentials request.
@@ -451,5 +474,6 @@ pub fn login_record(
             .collect(),
         activity: Some(activity_to_message(activity)),
         consistency_token: Bytes::new(),
+        session_stamp: String::new(),
     }
 }

@@ -10,6 +10,7 @@ use holdfast_types::{
 
 use super::batch::check_count;
 use super::check::Check;
+use super::read_mask::{ReadMask, read_mask};
 use super::reads::{Freshness, freshness, page_size};
 use super::{sealed, time};
 use crate::v1;
@@ -168,6 +169,8 @@ pub struct LookupItem {
     pub place: ItemPlace,
     /// How fresh the response must be.
     pub freshness: Freshness,
+    /// The fields of the account to return. `None`: no account.
+    pub mask: Option<ReadMask>,
 }
 
 /// Reads a LookupItem request.
@@ -178,7 +181,9 @@ pub fn lookup_item(message: v1::LookupItemRequest) -> Result<LookupItem, Rejecti
     check.item_key("key", &message.key);
     let place = ItemPlace::new(message.collection, message.key);
     let freshness = freshness(&mut check, message.consistency);
+    let mask = message.read_mask.map(|mask| read_mask(&mut check, Some(mask)));
     check.finish(realm.map(|realm| LookupItem {
+        mask,
         realm,
         place,
         freshness,

@@ -135,6 +135,16 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<Mutation, Rejec
     )
 }
 
+/// Reads an EndSessions request.
+pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<Mutation, Rejection> {
+    let v1::EndSessionsRequest {
+        name,
+        request_id,
+        context,
+    } = message;
+    mutation(&name, &request_id, context, None, Lifecycle::EndSessions)
+}
+
 /// Reads a MergeAccounts request.
 pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<Mutation, Rejection> {
     const FIELD: &str = "merged_account";

@@ -129,12 +129,7 @@ pub fn delete_realm(message: v1::DeleteRealmRequest) -> Result<RealmChange<u64>,
     if realm == Some(RealmId::default_realm()) {
         check.wrong("name", "the realm `default` cannot be deleted");
     }
-    if realm
-        .as_ref()
-        .is_some_and(|realm| realm.as_str() != message.confirm)
-    {
-        check.wrong("confirm", "must be the name of the realm, without `realms/`");
-    }
+    confirmed(&mut check, realm.as_ref(), &message.confirm);
     let grace_ms = message
         .grace
         .and_then(|grace| whole_ms(&mut check, "grace", Some(grace), 0, DELETION_GRACE_MS_MAX));
@@ -145,6 +140,20 @@ pub fn delete_realm(message: v1::DeleteRealmRequest) -> Result<RealmChange<u64>,
         message.validate_only,
         message.context,
     )
+}
+
+fn confirmed(check: &mut Check, realm: Option<&RealmId>, confirm: &str) {
+    if realm.is_some_and(|realm| realm.as_str() != confirm) {
+        check.wrong("confirm", "must be the name of the realm, without `realms/`");
+    }
+}
+
+/// Reads an EndRealmSessions request.
+pub fn end_realm_sessions(message: v1::EndRealmSessionsRequest) -> Result<RealmChange<()>, Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("name", &message.name);
+    confirmed(&mut check, realm.as_ref(), &message.confirm);
+    finish(check, realm, (), false, message.context)
 }
 
 /// Reads an UndeleteRealm request.

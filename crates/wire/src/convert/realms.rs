@@ -31,14 +31,15 @@ const COLLECTIONS: &str = "config.collections";
 /// Whether a collection has a rule.
 type Has = fn(&v1::Collection) -> bool;
 /// Paths that add nothing to [`COLLECTIONS`], but that the releases without these rules refuse.
-const INSISTED: [(&str, Has); 2] = [
+const INSISTED: [(&str, Has); 3] = [
+    ("config.collections.sessions", v1::Collection::sessions),
     ("config.collections.unique_keys", v1::Collection::unique_keys),
     ("config.collections.owner", |one| {
         one.owner() == v1::CollectionOwner::Realm
     }),
 ];
 
-/// Makes earlier releases refuse a request that asks for unique keys or the realm as an owner. They
+/// Makes earlier releases refuse a request that asks for one of the newer rules. They
 /// would ignore the field, and declare the collection without it.
 pub fn insist_on_new_rules(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
     let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
@@ -219,18 +220,7 @@ impl NewRules {
                 NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
                 NewRule::Collections(mut all, said) => {
                     for ((name, one), said) in all.iter_mut().zip(said.values()) {
-                        let Some(old) = config.collections.get(name) else {
-                            continue;
-                        };
-                        one.unique_keys = said.unique_keys.unwrap_or(old.unique_keys);
-                        if said.owner() == v1::CollectionOwner::Unspecified && old.of_realm.is_some() {
-                            one.of_realm = old.of_realm;
-                            one.items_max = if said.items_max == 0 {
-                                old.items_max
-                            } else {
-                                one.items_max
-                            };
-                        }
+                        collections::complete(one, said, config.collections.get(name));
                     }
                     config.collections = all;
                 }

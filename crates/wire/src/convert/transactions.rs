@@ -6,7 +6,7 @@ use holdfast_accounts::limits::{ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use holdfast_accounts::{
     Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, Operation, StepPath, Transaction,
 };
-use holdfast_types::{ItemPlace, ItemValue, RealmId, Rejection};
+use holdfast_types::{ItemPlace, ItemValue, RealmId, Rejection, SessionStamp};
 use prost_types::{Duration, Timestamp};
 
 pub use self::transact::{batch_transact, transact};
@@ -44,6 +44,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
         value,
         expiry: expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
         restored: restored.and_then(|time| time::millis(&mut check, "restored_update_time", time)),
+        stamp: stamp(&mut check, StepPath::Alone, &message.session_stamp),
     };
     alone(
         check,
@@ -186,6 +187,7 @@ pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transacti
             value,
             expiry: expiry(check, path, message.ttl, message.expire_time),
             restored: None,
+            stamp: stamp(check, path, &message.session_stamp),
         },
     };
     check_value(check, &step);
@@ -239,6 +241,14 @@ fn update(check: &mut Check, path: StepPath, value: Option<ItemValue>, expiry: E
         check.wrong(path.field("ttl"), "is required, or `expire_time`, or a new value");
     }
     ItemAction::Update { value, expiry }
+}
+
+fn stamp(check: &mut Check, path: StepPath, text: &str) -> Option<SessionStamp> {
+    let stamp = SessionStamp::parse(text);
+    if stamp.is_none() && !text.is_empty() {
+        check.wrong(path.field("session_stamp"), "is not as GetLoginRecord returns it");
+    }
+    stamp
 }
 
 /// Checks what holds in every collection.

@@ -39,6 +39,17 @@ impl Problem {
                 "the counter would be above this maximum",
             ),
             ItemObstacle::OtherValue => Problem::new(Reason::ItemValueMismatch, "the item has another value"),
+            ItemObstacle::StampMissing => Problem::new(
+                Reason::SessionStampMissing,
+                "a new session needs the stamp of its login record; if this one has existed, it has ended",
+            ),
+            ItemObstacle::StampOutdated => Problem::new(
+                Reason::SessionStampOutdated,
+                "the account's sessions have ended since this stamp was read; the person must log in again",
+            ),
+            ItemObstacle::LifetimeMissing => {
+                Problem::new(Reason::SessionLifetimeMissing, "a session must have an expiry")
+            }
             ItemObstacle::NoCounter => Problem::new(
                 Reason::ItemNotACounter,
                 "the item is no whole number in JSON, or the sum does not fit into 64 bits",
@@ -53,20 +64,22 @@ pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation)
     let step = operation
         .transaction()
         .and_then(|all| all.steps.get(index as usize));
-    let (list, at) = match step.map(|step| step.path) {
-        Some(StepPath::Condition(at)) => ("conditions", at),
-        Some(StepPath::Write(at)) => ("writes", at),
-        Some(StepPath::Session) => return about("session.key", problem),
-        _ if obstacle == ItemObstacle::KeyUnavailable => return about("name", problem),
-        _ if obstacle == ItemObstacle::BelowMinimum => return about("increment.minimum", problem),
-        _ if obstacle == ItemObstacle::AboveMaximum => return about("increment.maximum", problem),
-        _ => return problem,
-    };
     let field = match obstacle {
         ItemObstacle::KeyUnavailable => ".key",
         ItemObstacle::BelowMinimum => ".increment.minimum",
         ItemObstacle::AboveMaximum => ".increment.maximum",
+        ItemObstacle::StampMissing | ItemObstacle::StampOutdated => ".session_stamp",
+        ItemObstacle::LifetimeMissing => ".ttl",
         _ => "",
+    };
+    let (list, at) = match (step.map(|step| step.path), field) {
+        (Some(StepPath::Condition(at)), _) => ("conditions", at),
+        (Some(StepPath::Write(at)), _) => ("writes", at),
+        (Some(StepPath::Session), "") => return about("session.key", problem),
+        (Some(StepPath::Session), _) => return about(&format!("session{field}"), problem),
+        (_, "") => return problem,
+        (_, ".key") => return about("name", problem),
+        _ => return about(&field[1..], problem),
     };
     about(&format!("{list}[{at}]{field}"), problem).fact("index", at)
 }

@@ -9,7 +9,7 @@ use holdfast_client::{CallOptions, Client, Gather, v1};
 
 use super::{CALL_LIMIT, client};
 use crate::cluster::Site;
-use crate::items::{COLLECTION, CREDIT, Call, Driver, KEYED, LIMITS};
+use crate::items::{COLLECTION, CREDIT, Call, Driver, KEYED, LIMITS, SESSIONS};
 use crate::task::block_on;
 
 /// The realm of all loads.
@@ -46,10 +46,30 @@ impl Clients {
     fn of(&self, client: usize) -> &(Client, Gather) {
         &self.clients[client % self.clients.len()]
     }
+
+    /// The stamp that a write needs. It is empty unless the call is about sessions.
+    async fn session_stamp(&self, call: Call<'_>) -> Result<String, Failure> {
+        if !call.is_session {
+            return Ok(String::new());
+        }
+        let request = v1::GetLoginRecordRequest {
+            name: format!("{REALM}/accounts/{}", call.account),
+            ..Default::default()
+        };
+        let record = self
+            .client_for(call)
+            .get_login_record(request, &self.options)
+            .await;
+        record.map(|record| record.session_stamp).map_err(failure)
+    }
 }
 
 fn collection_of(call: Call<'_>) -> &'static str {
-    if call.is_keyed { KEYED } else { COLLECTION }
+    match (call.is_session, call.is_keyed) {
+        (true, _) => SESSIONS,
+        (false, true) => KEYED,
+        (false, false) => COLLECTION,
+    }
 }
 
 fn name_of(call: Call<'_>, key: &str) -> String {
@@ -72,9 +92,9 @@ impl Driver for Clients {
         let item = if call.is_keyed {
             let request = v1::LookupItemRequest {
                 parent: REALM.to_owned(),
-                collection: KEYED.to_owned(),
+                collection: collection_of(call).to_owned(),
                 key: key.to_owned(),
-                consistency: None,
+                ..Default::default()
             };
             let found = self.client_for(call).lookup_item(request, &self.options).await;
             found.map(|found| found.item.filter(|_| found.account_id == call.account))
@@ -176,10 +196,12 @@ impl Driver for Clients {
 
     async fn put(&self, call: Call<'_>, mut items: Vec<(String, Vec<u8>)>) -> Result<(), Failure> {
         let (client, gather) = self.of(call.client);
+        let session_stamp = self.session_stamp(call).await?;
         if let ([(key, value)], false) = (items.as_mut_slice(), call.is_gathered) {
             let request = v1::PutItemRequest {
                 name: name_of(call, key),
                 value: Some(v1::put_item_request::Value::Data(std::mem::take(value).into())),
+                session_stamp,
                 ..Default::default()
             };
             return client
@@ -192,6 +214,7 @@ impl Driver for Clients {
             collection: collection_of(call).to_owned(),
             key,
             change: Some(v1::item_write::Change::Data(value.into())),
+            session_stamp: session_stamp.clone(),
             ..Default::default()
         };
         let request = v1::TransactRequest {
@@ -218,9 +241,14 @@ pub(super) fn declare_collection(site: &Site) -> Result<()> {
         unique_keys: Some(true),
         ..collection.clone()
     };
+    let sessions = v1::Collection {
+        sessions: Some(true),
+        ..collection.clone()
+    };
     let all = [
         (COLLECTION, collection),
         (KEYED, keyed),
+        (SESSIONS, sessions),
         (CREDIT, v1::Collection::default()),
     ];
     let mut config = v1::RealmConfig {

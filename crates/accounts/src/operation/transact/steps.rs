@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Stamp};
 
+use super::sessions;
 use crate::draft::{Draft, Stop};
 use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Right, StepPath, View};
 
@@ -15,6 +16,7 @@ pub(super) struct Progress {
     pub(super) done: ItemsDone,
     /// The size of what is written again although the request does not contain it.
     pub(super) rewritten_bytes: u64,
+    pub(super) removed_sessions: sessions::Removed,
 }
 
 pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
@@ -58,6 +60,7 @@ pub(super) fn act<V: View>(
             value,
             expiry,
             restored,
+            ..
         } => {
             let end = End::of(draft, &key.place, expiry.of_put(*restored));
             done.expire_time = end.time;
@@ -267,6 +270,7 @@ pub(super) fn check_limits<V: View>(
         value,
         restored: Some(_),
         expiry,
+        ..
     } = &step.action
     {
         if let (Expiry::At(time), Some(limit)) = (expiry, rules.ttl_max_ms())

@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod end_sessions;
 mod export;
 mod get;
 mod history;
@@ -41,6 +42,7 @@ pub(crate) enum Account {
     Purge(purge::Purge),
     Restrict(restrict::Restrict),
     Unrestrict(restrict::Unrestrict),
+    EndSessions(end_sessions::EndSessions),
     Hold(hold::Hold),
     Held(hold::Held),
     LiftHold(hold::LiftHold),
@@ -67,6 +69,7 @@ pub(crate) async fn run(command: &Account, global: &Global) -> Result<(), Failur
         Account::Purge(purge) => purge::run(purge, global).await,
         Account::Restrict(restrict) => restrict::add(restrict, global).await,
         Account::Unrestrict(unrestrict) => restrict::remove(unrestrict, global).await,
+        Account::EndSessions(end) => end_sessions::run(end, global).await,
         Account::Hold(hold) => hold::place(hold, global).await,
         Account::Held(held) => hold::show(held, global).await,
         Account::LiftHold(lift) => hold::lift(lift, global).await,

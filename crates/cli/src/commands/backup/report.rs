@@ -11,7 +11,7 @@ use super::Desk;
 
 /// A report as fields of a JSON document, and as lines.
 pub(crate) struct Told {
-    fields: [(&'static str, Value); 3],
+    fields: [(&'static str, Value); 4],
     pub(crate) text: String,
 }
 
@@ -21,13 +21,21 @@ impl Told {
         let (erasures, erased) = erasures(&report.erased);
         let (left_out, named) = changes(&report.changes, &desk.left_out.path.to_string_lossy());
         let (purpose, meant) = purpose(report);
+        let (sessions, about_sessions) = match report.has_kept_sessions {
+            true => (
+                "kept",
+                "sessions go on, also those that were logged out after the restored moment",
+            ),
+            false => ("ended", "the sessions in collections of sessions have ended"),
+        };
         Told {
             fields: [
                 ("erasures", erasures),
                 ("left_out", left_out),
                 ("purpose", purpose),
+                ("sessions", sessions.into()),
             ],
-            text: format!("{erased}\n{named}{meant}"),
+            text: format!("{erased}\n{named}\n{about_sessions}{meant}"),
         }
     }
 

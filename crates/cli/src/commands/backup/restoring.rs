@@ -81,6 +81,10 @@ pub(crate) struct Restoring {
     /// that has begun ends, and no rule for retention applies.
     #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
     pause_purges: Option<Duration>,
+    /// Let the sessions of the restored moment go on. People who were logged out since are then
+    /// logged in again.
+    #[arg(long, requires = "reason")]
+    keep_sessions: bool,
     /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.
     #[arg(long, requires = "reason")]
     accept_missing_erasures: bool,
@@ -183,6 +187,7 @@ impl Restoring {
             accepts_gaps: self.accept_missing_erasures,
             spared: self.spared()?,
             sparing: self.sparing()?,
+            keeps_sessions: self.keep_sessions,
             pause_ms: self.pause_purges.map_or(0, |length| length.as_millis() as u64),
             actor: Actor {
                 actor: self.actor.clone().unwrap_or_default(),

@@ -29,6 +29,7 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
         request_id: revoke.change.request_id(),
         context: revoke.change.why.context(),
         account_etag: String::new(),
+        kept_session: None,
     };
     let response = global
         .client()?

@@ -69,6 +69,9 @@ pub(crate) struct Put {
     /// Store only if there is no such item.
     #[arg(long, conflicts_with = "etag")]
     if_absent: bool,
+    /// For a new session: the session stamp of the account's login record.
+    #[arg(long, value_name = "STAMP", value_parser = not_empty)]
+    session_stamp: Option<String>,
     #[command(flatten)]
     change: Change,
 }
@@ -83,6 +86,7 @@ impl Put {
             etag: self.etag.clone().unwrap_or_default(),
             if_absent: self.if_absent,
             restored_update_time: None,
+            session_stamp: self.session_stamp.clone().unwrap_or_default(),
             request_id: self.change.request_id(),
             context: self.change.why.context(),
         };

@@ -65,6 +65,7 @@ impl Lookup {
             parent: global.realm_name(),
             collection: self.collection.clone(),
             key: self.key.clone(),
+            read_mask: None,
             consistency: self.freshness.consistency()?,
         };
         let response = global.client()?.lookup_item(request, &global.call()).await?;

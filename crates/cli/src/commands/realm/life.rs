@@ -130,6 +130,38 @@ impl Undelete {
     }
 }
 
+/// Log out everybody in a realm.
+///
+/// This ends the sessions in all its collections that are declared with --sessions.
+#[derive(Debug, Args)]
+pub(crate) struct EndSessions {
+    /// Its name.
+    name: String,
+    /// Its name once more.
+    #[arg(long, value_name = "NAME")]
+    confirm: String,
+    #[command(flatten)]
+    why: Why,
+}
+
+impl EndSessions {
+    pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
+        let name = name_of(&self.name);
+        let request = v1::EndRealmSessionsRequest {
+            name: name.clone(),
+            confirm: self.confirm.clone(),
+            context: self.why.context(),
+        };
+        global
+            .client()?
+            .end_realm_sessions(request, &global.call())
+            .await?;
+        output::result(global.output, &serde_json::json!({ "name": name }), || {
+            format!("the sessions of {name} have ended")
+        })
+    }
+}
+
 fn name_of(realm: &str) -> String {
     format!("realms/{}", realm.strip_prefix("realms/").unwrap_or(realm))
 }

@@ -27,6 +27,7 @@ pub(crate) enum Realm {
     Create(life::Create),
     Delete(life::Delete),
     Undelete(life::Undelete),
+    EndSessions(life::EndSessions),
 }
 
 /// Runs the command.
@@ -40,6 +41,7 @@ pub(crate) async fn run(command: &Realm, global: &Global) -> Result<(), Failure>
         Realm::Create(create) => create.run(global).await,
         Realm::Delete(delete) => delete.run(global).await,
         Realm::Undelete(undelete) => undelete.run(global).await,
+        Realm::EndSessions(end) => end.run(global).await,
     }
 }
 

@@ -80,6 +80,9 @@ fn collection_to_json(collection: &v1::Collection) -> Value {
     if collection.unique_keys() {
         rules["unique_keys"] = true.into();
     }
+    if collection.sessions() {
+        rules["sessions"] = true.into();
+    }
     if collection.owner() == v1::CollectionOwner::Realm {
         rules["owner"] = collection.owner().as_str_name().into();
         rules["ttl_max"] = collection.ttl_max.map(|ttl| seconds_text(Some(ttl))).into();

@@ -174,8 +174,13 @@ shows! {
 shows! {
     |_| Reach::Named, |_, response| owners(response.item.as_slice());
     GetItemRequest,
-    LookupItemRequest,
     TakeItemRequest,
+}
+
+shows! {
+    |_| Reach::Named, |_, response| owners(response.item.as_slice()),
+    |response, sight| sight.limit(&mut response.account);
+    LookupItemRequest,
 }
 
 shows! {
@@ -212,6 +217,8 @@ shows! {
     CreateRealmRequest,
     DeleteRealmRequest,
     UndeleteRealmRequest,
+    EndRealmSessionsRequest,
+    EndSessionsRequest,
     SetMirrorRequest,
     PutItemRequest,
     UpdateItemRequest,

@@ -144,6 +144,8 @@ pub struct Census {
     pub used: BTreeSet<String>,
     /// Those with items that have no claim.
     pub unclaimed: BTreeSet<String>,
+    /// Those with items that are no sessions.
+    pub unstamped: BTreeSet<String>,
 }
 
 /// Adds the inventories of some accounts to a census. Returns the position after which the next
@@ -165,6 +167,8 @@ pub fn census_step(
                         census
                             .unclaimed
                             .extend((tally.items > tally.claimed).then(|| name.clone()));
+                        let is_unstamped = tally.items > 0 && tally.stamp.is_none();
+                        census.unstamped.extend(is_unstamped.then(|| name.clone()));
                         census.used.extend((tally.items > 0).then_some(name));
                     }
                 }

@@ -10,7 +10,7 @@ use holdfast_accounts::{
 };
 use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
-use super::{check_value, expiry, update};
+use super::{check_value, expiry, stamp, update};
 use crate::convert::accounts::new_account;
 use crate::convert::batch::check_count;
 use crate::convert::check::{Check, etag};
@@ -326,10 +326,18 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
     use v1::item_write::Change;
     let path = StepPath::Write(at);
     let expiry = expiry(check, path, message.ttl, message.expire_time);
+    let stamp = stamp(check, path, &message.session_stamp);
+    if stamp.is_some() && !matches!(message.change, Some(Change::Data(_) | Change::Json(_))) {
+        check.wrong(
+            path.field("session_stamp"),
+            "can be set only with `data` or `json`",
+        );
+    }
     let put = |value| ItemAction::Put {
         value,
         expiry,
         restored: None,
+        stamp,
     };
     let action = match message.change {
         Some(Change::Data(data)) => put(ItemValue::Data(data)),

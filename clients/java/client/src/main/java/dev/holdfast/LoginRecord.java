@@ -5,6 +5,7 @@ import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.GetLoginRecordResponse;
 import dev.holdfast.v1.Restriction;
 import dev.holdfast.v1.VerificationState;
+import java.util.AbstractList;
 import java.util.List;
 import java.util.Optional;
 import java.util.stream.Stream;
@@ -18,8 +19,6 @@ import java.util.stream.Stream;
  * @param identifierVerified whether the account was found by an identifier that is verified
  * @param mergedInto the ID of the account that has taken over, or null
  * @param account null unless {@link Logins#withAccount} has asked for it
- * @param sessionStamp changes whenever the account's sessions end. Empty until the upgrade to 0.6.0
- *     is final
  */
 public record LoginRecord(
     String accountId,
@@ -30,32 +29,7 @@ public record LoginRecord(
     String mergedInto,
     List<StoredCredential<?>> credentials,
     LastLogins activity,
-    Account account,
-    String sessionStamp) {
-
-  /** A record without a session stamp. */
-  public LoginRecord(
-      String accountId,
-      AccountState state,
-      List<String> restrictions,
-      String identifier,
-      boolean identifierVerified,
-      String mergedInto,
-      List<StoredCredential<?>> credentials,
-      LastLogins activity,
-      Account account) {
-    this(
-        accountId,
-        state,
-        restrictions,
-        identifier,
-        identifierVerified,
-        mergedInto,
-        credentials,
-        activity,
-        account,
-        "");
-  }
+    Account account) {
 
   static LoginRecord of(GetLoginRecordResponse found) {
     return new LoginRecord(
@@ -66,10 +40,17 @@ public record LoginRecord(
         found.getMatchedIdentifier().getVerification().getState()
             == VerificationState.VERIFICATION_STATE_VERIFIED,
         Accounts.idIn(found.getMergedInto()),
-        StoredCredential.allOf(found.getCredentialsList()),
+        new Stamped(StoredCredential.allOf(found.getCredentialsList()), found.getSessionStamp()),
         LastLogins.of(found.getActivity()),
-        found.hasAccount() ? found.getAccount() : null,
-        found.getSessionStamp());
+        found.hasAccount() ? found.getAccount() : null);
+  }
+
+  /**
+   * Changes whenever the account's sessions end. It is empty until the upgrade to 0.6.0 is final,
+   * and in a record with other credentials than the cluster has returned.
+   */
+  public String sessionStamp() {
+    return credentials instanceof Stamped stamped ? stamped.stamp : "";
   }
 
   /** Whether the account may be used. */
@@ -106,5 +87,26 @@ public record LoginRecord(
 
   private <F extends Factor> Stream<StoredCredential<F>> all(Class<F> kind) {
     return credentials.stream().flatMap(one -> one.as(kind).stream());
+  }
+
+  /** Credentials with their stamp. One more component would break patterns on this record. */
+  private static final class Stamped extends AbstractList<StoredCredential<?>> {
+    private final List<StoredCredential<?>> all;
+    private final String stamp;
+
+    Stamped(List<StoredCredential<?>> all, String stamp) {
+      this.all = all;
+      this.stamp = stamp;
+    }
+
+    @Override
+    public StoredCredential<?> get(int index) {
+      return all.get(index);
+    }
+
+    @Override
+    public int size() {
+      return all.size();
+    }
   }
 }

@@ -83,7 +83,7 @@ class StoredSessionsTest {
         null,
         false,
         null,
-        login.credentials(),
+        List.copyOf(login.credentials()),
         login.activity(),
         null);
   }

@@ -1,0 +1,48 @@
+//! Sessions: items that exist only while their tally has the account's [`SessionStamp`].
+//!
+//! Whoever reads an inventory first calls [`Inventory::end_sessions`]. Ended sessions are then like
+//! the items of a deleted collection, so no other code knows of them.
+
+use holdfast_types::{Account, AccountId, Inventory, Realm, SessionStamp};
+
+use crate::draft::{Draft, Stop};
+use crate::{ItemKey, View};
+
+/// An inventory without the sessions that have ended. It reads the account only if there are any
+/// sessions.
+///
+/// # Errors
+/// If a row cannot be read.
+pub fn settled<V: View>(
+    view: &V,
+    realm: &Realm,
+    id: &AccountId,
+    mut inventory: Inventory,
+) -> Result<Inventory, V::Error> {
+    if inventory.has_sessions() {
+        let account = view.standing(id)?.map(|row| row.value);
+        inventory.end_sessions(realm, account.as_ref());
+    }
+    Ok(inventory)
+}
+
+/// Lets the session that the request names outlive the change that has made `after`.
+pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> Result<(), Stop<V::Error>> {
+    let Some(place) = draft.request.operation.kept_session() else {
+        return Ok(());
+    };
+    let (realm, key) = (draft.ctx.realm, ItemKey::new(&after.id, place));
+    let before = draft
+        .open_items(&after.id)?
+        .map(|one| SessionStamp::of(realm, one));
+    if before == Some(SessionStamp::of(realm, after)) {
+        return Ok(());
+    }
+    if let Some(session) = draft.item(&key)? {
+        holdfast_markers::reached!("sessions.kept");
+        draft.require_items_at_rest(&after.id)?;
+        draft.reopen_items(after);
+        draft.replace_item(&key, Some(session))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Which changes end the sessions of an account. They only change its header, from which the
+//! [`SessionStamp`](holdfast_types::SessionStamp) follows. `items::sessions` does the rest.
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
+
+use crate::draft::{CredentialChange, Draft};
+use crate::operation::LOCKED_OUT;
+use crate::secrets::secrets;
+use crate::{ChangeKind, View};
+
+/// Notes that the sessions end if a secret is gone, with which one of them may have begun.
+pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &CredentialChange) {
+    let stays = |old: &Credential| match &old.value {
+        CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
+        CredentialValue::Passkey(old) => change.after.iter().any(|new| {
+            matches!(&new.value, CredentialValue::Passkey(new)
+                if (&new.raw_id, &new.public_key) == (&old.raw_id, &old.public_key))
+        }),
+        _ => {
+            let is_rehashed = change.after.iter().any(|new| new.is_rehash_of(old));
+            let is_kept = |secret| secrets(&change.after).any(|new| new == secret);
+            (is_rehashed && !planted!("rehash-ends-sessions"))
+                || secrets(std::slice::from_ref(old)).all(is_kept)
+        }
+    };
+    if !change.before.iter().all(stays) {
+        draft.end_sessions(&change.account);
+    }
+}
+
+/// Sets [`Account::sessions_ended_revision`]. Nothing else does, so no operation that rebuilds an
+/// account can bring back an earlier value.
+pub(super) fn settle<V: View>(
+    draft: &Draft<'_, V>,
+    kind: ChangeKind,
+    before: Option<&Account>,
+    after: &mut Account,
+) {
+    after.sessions_ended_revision = match before {
+        None => 0,
+        Some(before) if draft.has(Feature::Sessions) && ends(draft, kind, before, after) => {
+            reached!("sessions.ended");
+            after.revision
+        }
+        Some(before) => before.sessions_ended_revision,
+    };
+}
+
+fn ends<V: View>(draft: &Draft<'_, V>, kind: ChangeKind, before: &Account, after: &Account) -> bool {
+    if kind == ChangeKind::MergeUndone {
+        return !planted!("undone-merge-keeps-sessions");
+    }
+    // A stranger can cause a lockout, so it must not log the owner out.
+    let bans = |one: &&Restriction| one.code != LOCKED_OUT && one.stands_at(draft.ctx.sure_time());
+    let is_new = |new: &Restriction| {
+        let mut old = before.restrictions.iter().filter(bans);
+        old.all(|old| old.code != new.code)
+    };
+    let has_lost_an_issuer = before.identifiers.iter().any(|old| {
+        let mut all = after.identifiers.iter();
+        old.canonical.kind == IdentifierKind::External
+            && all.all(|new| new.canonical.claim_bytes() != old.canonical.claim_bytes())
+    });
+    draft.ends_sessions(&after.id)
+        || (after.restrictions.iter().filter(bans).any(is_new) && !planted!("ban-keeps-sessions"))
+        || (after.deletion.is_some() && before.deletion.is_none())
+        || after.merge.is_some() != before.merge.is_some()
+        || has_lost_an_issuer
+}

@@ -1,0 +1,36 @@
+//! `holdfast account end-sessions`
+
+use clap::Args;
+use holdfast_client::v1;
+use serde_json::json;
+
+use crate::terminal::args::{Change, Global};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// Log a person out everywhere.
+///
+/// This ends the account's sessions in all collections that are declared with --sessions.
+#[derive(Debug, Args)]
+pub(crate) struct EndSessions {
+    /// Id of the account.
+    #[arg(value_name = "ACCOUNT")]
+    account: String,
+    #[command(flatten)]
+    change: Change,
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Failure> {
+    let name = global.account_name(&command.account);
+    let request = v1::EndSessionsRequest {
+        name: name.clone(),
+        request_id: command.change.request_id(),
+        context: command.change.why.context(),
+    };
+    let response = global.client()?.end_sessions(request, &global.call()).await?;
+    let document = json!({ "name": name, "revision": response.revision });
+    output::result(global.output, &document, || {
+        format!("the sessions of {name} have ended")
+    })
+}
