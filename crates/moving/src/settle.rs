@@ -165,7 +165,15 @@ impl Move {
                 source: last.source.clone(),
                 ..Default::default()
             };
-            Box::pin(self.client.record_consent(request, &self.call)).await?;
+            match Box::pin(self.client.record_consent(request, &self.call)).await {
+                Err(error) if error.violations.iter().any(|one| one.field == "purpose") => {
+                    return Err(refusal(
+                        format!("the row has a withdrawal of the undeclared purpose {purpose:?}"),
+                        "the account stays restricted; declare it with `holdfast purpose set`, and repeat the command",
+                    ));
+                }
+                recorded => recorded.map(drop)?,
+            }
         }
         Ok(())
     }

@@ -88,6 +88,9 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
         "credential add 4 --kind password-hash --from hash",
     ];
     change(&site, &changes).await;
+    site.expect("settle 3 --keep account", 4, "holdfast purpose set")
+        .await;
+    site.holdfast("purpose set newsletter", 0, "").await;
     site.expect("settle 3 --keep account", 4, "give it a password first")
         .await;
     change(&site, &["credential add 3 --kind password-hash --from hash"]).await;
