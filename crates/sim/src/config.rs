@@ -61,7 +61,7 @@ pub struct Configuration {
     /// What stays wrong after the safety phase.
     pub ending: Ending,
     /// A long life, which takes the place of the phases and their faults. Of the workload it uses
-    /// the number of clients, their pause and their deadline, and of the rules the grace period.
+    /// `clients`, `pause_ms`, `deadline_ms` and `sessions`, and of the rules the grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub life: Option<Life>,
     /// A bug to plant in this run, if the program was built with planted bugs.
@@ -78,6 +78,12 @@ impl Configuration {
     /// Whether the cluster has the features of this release, or gets them by itself.
     pub fn gets_all_features(&self) -> bool {
         self.upgrade_final_after_s != Some(0)
+    }
+
+    /// Whether the network may deliver a request twice.
+    pub fn has_twins(&self) -> bool {
+        let is_twin = |scheduled: &Scheduled| matches!(scheduled.fault, Fault::Duplicates { .. });
+        self.faults.iter().any(is_twin)
     }
 }
 
@@ -172,6 +178,9 @@ pub struct Workload {
     /// Whether further clients use credentials, codes and restrictions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub logins: bool,
+    /// Whether further clients use sessions that the store ends. Needs `logins`, or a long life.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sessions: bool,
     /// Whether further clients use items, and other realms.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub items: bool,

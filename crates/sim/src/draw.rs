@@ -46,6 +46,7 @@ pub fn draw_phases(seed: u64) -> Configuration {
     faults::draw_story(&mut choices, &mut faults, nodes, safety_ms);
     // The cluster would refuse their calls until the upgrade is final.
     workload.logins = has_features && choices.below(3) > 0;
+    workload.sessions = workload.logins;
     if workload.logins {
         realm.login_failures_max = workload::FAILURES_MAX;
     }

@@ -24,6 +24,7 @@ mod items;
 mod lifecycle;
 mod logins;
 mod outcome;
+mod sessions;
 
 use std::collections::BTreeMap;
 
@@ -39,6 +40,7 @@ pub use self::items::{
 pub use self::lifecycle::{LifecycleChange, SUPPORT};
 pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
 pub use self::outcome::{AccountView, ImportAction, Outcome, Output, RESTRICTING, Reason, State, restricts};
+pub use self::sessions::{Ends, SessionEvent, SessionFact, Ticket};
 
 /// All operations of a run, in any order, and the changes that consumers received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +53,8 @@ pub struct History {
     pub logins: Vec<LoginEvent>,
     /// The calls about items, in the order of their ends.
     pub items: Vec<ItemEvent>,
+    /// What is known about sessions and their stamps, in the order of arrival.
+    pub sessions: Vec<SessionEvent>,
 }
 
 /// The ids of the accounts whose erasure is judged begin with this.

@@ -12,7 +12,7 @@ use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{
-    Account, AccountId, AccountState, Family, LoginNamespace, Millis, Owner, RowKind, Stamp, Usage,
+    Account, AccountId, AccountState, Family, LoginNamespace, Millis, Owner, RowKind, Stamp, Tally, Usage,
 };
 
 use crate::history::ITEM_ACCOUNTS;
@@ -96,10 +96,17 @@ fn check_inventory(
     let counted: BTreeMap<_, _> = tallies
         .map(|(name, tally)| (name.clone(), [tally.items, tally.deleted, tally.claimed]))
         .collect();
+    // The inventory is not settled here. Ended sessions count as items until the next write, and
+    // only their tally's stamp hides them.
+    let is_stamped_wrongly = |(name, tally): (&String, &Tally)| {
+        tally.items > 0 && tally.stamp.is_some() != rows.realm().config.has_sessions_in(name)
+    };
     let wrong = if account.state() == AccountState::Deleted && (is_left || !scanned.is_empty()) {
         "is purged, but has rows of items"
     } else if counted != scanned {
         "has other items than it has counted"
+    } else if inventory.collections.iter().any(is_stamped_wrongly) {
+        "has sessions without a stamp, or other items with one"
     } else if inventory.moving.is_some() || scanned.values().any(|[_, deleted, _]| *deleted > 0) {
         "has items that no pass has moved or removed"
     } else {

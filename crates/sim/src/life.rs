@@ -13,6 +13,7 @@
 //! | *receipts* | `receipts`, all the time |
 //! | *mirror* | `mirror`, while another database takes the writes |
 //! | *repair* | `repair`, after a job was stopped |
+//! | *sessions* | `judges::sessions`, after each restore and at the end |
 //!
 //! The monitor checks each cluster as in other runs. A life ends at its first violation, because
 //! the model is of no use after it.
@@ -29,6 +30,7 @@ mod readiness;
 mod reading;
 mod receipts;
 mod repair;
+mod sessions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +50,9 @@ use crate::judges::Violation;
 use crate::judges::person::Person;
 use crate::monitor::Monitor;
 use crate::one_run::{PATIENCE, converge};
+use crate::workload::Recorder;
 use crate::workload::dice::Dice;
+use crate::workload::sessions::Known;
 use crate::{faults, trace};
 
 /// Separates these random choices from all others.
@@ -85,6 +89,9 @@ struct World<'w> {
     checkpoints: RefCell<Vec<Checkpoint>>,
     /// The clusters and accounts for which the disks were searched.
     searched: RefCell<BTreeSet<(uuid::Uuid, String)>>,
+    /// Has only the events about sessions.
+    recorder: Recorder,
+    sessions: Known,
     lived: RefCell<Lived>,
 }
 
@@ -104,6 +111,8 @@ pub(crate) async fn run(
         people: RefCell::default(),
         checkpoints: RefCell::default(),
         searched: RefCell::default(),
+        recorder: Recorder::new(),
+        sessions: Known::default(),
         lived: RefCell::default(),
     };
     let judged = async {
@@ -137,6 +146,7 @@ impl World<'_> {
         self.settle().await?;
         self.await_purges().await?;
         self.judge_everyone().await?;
+        self.read_sessions().await?;
         self.forget().await?;
         self.await_erasures("clean", |status| status.clean_number).await?;
         sleep(receipts::ROUND * 2).await;
@@ -183,7 +193,12 @@ impl World<'_> {
         let event = async { event.await.map(|()| is_over.set(true)) };
         let clients =
             (0..self.configuration.workload.clients).map(|client| self.work(client as usize, &is_over));
-        futures::try_join!(Box::pin(event), try_join_all(clients)).map(drop)
+        futures::try_join!(
+            Box::pin(event),
+            try_join_all(clients),
+            Box::pin(self.use_sessions(&is_over))
+        )
+        .map(drop)
     }
 
     async fn work_for(&self, time: Duration) -> Judged {

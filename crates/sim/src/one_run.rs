@@ -284,7 +284,10 @@ async fn after_the_faults(
                 wrong.push(violation("liveness", format!("after the power cycle, {why}")));
             }
             workload::final_reads(cluster, recorder, &configuration.realm).await;
-            workload::read_items(cluster, configuration, recorder).await;
+            workload::read_items(cluster, recorder).await;
+            if configuration.workload.sessions {
+                workload::read_sessions(cluster, recorder).await;
+            }
             ends = end_states(cluster, &recorder.history(), wrong);
             sleep(LAST_ANSWERS).await;
             let applied = ends.iter().map(|end| end.applied).max().unwrap_or(0);
@@ -315,12 +318,7 @@ fn judge(history: &History, ends: &[EndState], configuration: &Configuration) ->
     };
     // If a request arrives twice, one copy may be refused and the other executed. So a refusal does
     // not prove that the request had no effect.
-    let is_twin = |scheduled: &Scheduled| matches!(scheduled.fault, Fault::Duplicates { .. });
-    let doubted = configuration
-        .faults
-        .iter()
-        .any(is_twin)
-        .then(|| history.clone().with_twins());
+    let doubted = configuration.has_twins().then(|| history.clone().with_twins());
     let history = doubted.as_ref().unwrap_or(history);
     judges::all(history, ends, &rules)
 }

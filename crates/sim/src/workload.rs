@@ -39,6 +39,7 @@ mod record;
 mod repeats;
 pub(crate) mod request;
 mod roles;
+pub(crate) mod sessions;
 mod trace_text;
 mod worker;
 mod world;
@@ -66,6 +67,7 @@ pub(crate) use logins::FAILURES_MAX;
 pub use prepare::prepare;
 pub use record::Recorder;
 pub(crate) use request::REALM;
+pub use sessions::read_sessions;
 pub use world::Tally;
 
 /// The number of machines that the clients run on. Each has its own links to the nodes, so a cut

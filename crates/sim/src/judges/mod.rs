@@ -28,6 +28,7 @@ mod purges;
 pub mod scans;
 mod search;
 pub mod serializability;
+pub mod sessions;
 #[cfg(all(test, not(madsim)))]
 mod testing;
 pub mod uniqueness;
@@ -51,6 +52,7 @@ pub fn all(history: &History, ends: &[EndState], rules: &Rules) -> Verdict {
         feed::judge(history, ends),
         logins::judge(&history.logins),
         items::judge(&history.items, rules.clock_error_ms),
+        sessions::judge(&history.sessions),
     ] {
         all.merge(verdict);
     }

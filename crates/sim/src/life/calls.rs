@@ -15,6 +15,7 @@ use crate::one_run::PATIENCE;
 use crate::privacy::{PURPOSE, REALM, name, with_rules};
 use crate::workload::convert::duration;
 use crate::workload::request::request_id;
+use crate::workload::sessions;
 
 /// An account that every state of every cluster has.
 pub(super) const WITNESS: &str = "witness";
@@ -140,12 +141,17 @@ impl World<'_> {
             })
             .await?;
         }
-        let config = v1::RealmConfig {
+        let mut config = v1::RealmConfig {
             purposes: [(PURPOSE.into(), v1::Purpose::default())].into(),
             collections: [(COLLECTION.into(), v1::Collection::default())].into(),
             deletion_grace: Some(duration(self.configuration.realm.deletion_grace_ms)),
             ..Default::default()
         };
+        if self.configuration.workload.sessions {
+            config
+                .collections
+                .insert(sessions::COLLECTION.into(), sessions::rules());
+        }
         let (rules, mask) = with_rules(config, &["purposes", "collections", "deletion_grace"]);
         call!(
             self,

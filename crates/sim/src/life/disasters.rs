@@ -15,11 +15,11 @@ use uuid::Uuid;
 use super::people::Wish;
 use super::{A_WHILE, Judged, World, eventually};
 use crate::backups::PLACE;
-use crate::faults;
 use crate::judges::Violation;
 use crate::judges::person::{Deed, FIRST, Person, Stage};
 use crate::privacy::name;
 use crate::privacy::restores::{Failed, make_cluster, order, origin};
+use crate::{faults, trace};
 
 const SHARD: ShardId = ShardId(0);
 
@@ -28,6 +28,8 @@ const SHARD: ShardId = ShardId(0);
 pub(super) struct Checkpoint {
     cluster_id: Uuid,
     index: u64,
+    /// In simulated nanoseconds.
+    time: u64,
     people: Vec<Person>,
 }
 
@@ -82,6 +84,7 @@ impl World<'_> {
         self.checkpoints.borrow_mut().push(Checkpoint {
             cluster_id,
             index,
+            time: trace::now(),
             people,
         });
         Ok(())
@@ -98,8 +101,8 @@ impl World<'_> {
     pub(super) async fn restore(&self, back: usize) -> Judged {
         let then = self.go_back(back);
         self.work_for(A_WHILE).await?;
-        self.lose_cluster(&then).await?;
-        let disk = Box::pin(self.restored(&then, &BTreeSet::new())).await;
+        let order = self.lose_cluster(&then).await?;
+        let disk = Box::pin(self.restored(&then, &order)).await;
         self.count_fault("restore");
         self.go_on_from(disk.map_err(failed)?).await
     }
@@ -110,10 +113,10 @@ impl World<'_> {
         self.checkpoint().await?;
         let then = self.go_back(0);
         self.work_during(self.await_purge(who)).await?;
-        self.lose_cluster(&then).await?;
+        let mut order = self.lose_cluster(&then).await?;
         self.people.borrow_mut()[who].note(FIRST, Deed::Activated);
-        let spared = BTreeSet::from([name(&self.person(who).ids[FIRST])]);
-        let disk = Box::pin(self.restored(&then, &spared)).await;
+        order.spared = BTreeSet::from([name(&self.person(who).ids[FIRST])]);
+        let disk = Box::pin(self.restored(&then, &order)).await;
         self.count_fault("restore that spares");
         self.go_on_from(disk.map_err(failed)?).await
     }
@@ -126,14 +129,15 @@ impl World<'_> {
         let survivor = members[self.below(members.len())];
         self.cut_off(survivor);
         self.work_for(A_WHILE).await?;
-        self.lose_cluster(&then).await?;
-        let disk = Box::pin(self.recovered(survivor)).await;
+        let order = self.lose_cluster(&then).await?;
+        let disk = Box::pin(self.recovered(survivor, &order)).await;
         self.count_fault("recover");
         self.go_on_from(disk.map_err(failed)?).await
     }
 
-    /// Switches all machines off for good, and takes the model back to `then`.
-    async fn lose_cluster(&self, then: &Checkpoint) -> Judged {
+    /// Switches all machines off for good, and takes the model back to `then`. Returns the order
+    /// for the new cluster.
+    async fn lose_cluster(&self, then: &Checkpoint) -> Judged<Order> {
         // The grace period is short. This request is still pending when the cluster is lost.
         if let Some(who) = self.people_who(|one| one.stage(FIRST) == Stage::Active).first() {
             self.ask(*who, FIRST, Wish::Delete).await?;
@@ -149,7 +153,11 @@ impl World<'_> {
         for (who, person) in self.people.borrow_mut().iter_mut().enumerate() {
             person.restore(then.people.get(who).unwrap_or(&Person::default()));
         }
-        Ok(())
+        Ok(Order {
+            relatives: self.relatives(then.cluster_id),
+            keeps_sessions: self.restore_sessions(then.time)?,
+            ..order(self.cluster.successor())
+        })
     }
 
     /// Each cluster has taken the place of the one before, so the erasures of all count.
@@ -158,27 +166,18 @@ impl World<'_> {
         others.map(|id| (id.to_string(), true)).collect()
     }
 
-    async fn restored(&self, then: &Checkpoint, spared: &BTreeSet<String>) -> Result<FaultyDisk, Failed> {
-        let order = Order {
-            relatives: self.relatives(then.cluster_id),
-            spared: spared.clone(),
-            ..order(self.cluster.successor())
-        };
+    async fn restored(&self, then: &Checkpoint, order: &Order) -> Result<FaultyDisk, Failed> {
         let disk = self.cluster.new_disk(order.new.node_id, 0);
-        make_cluster(&order, then.origin().await?, Arc::new(disk.open()?)).await?;
+        make_cluster(order, then.origin().await?, Arc::new(disk.open()?)).await?;
         Ok(disk)
     }
 
-    async fn recovered(&self, survivor: NodeId) -> Result<FaultyDisk, Failed> {
+    async fn recovered(&self, survivor: NodeId, order: &Order) -> Result<FaultyDisk, Failed> {
         let disk = self.cluster.disk(survivor);
         self.cluster.wipe(survivor);
         let engine: Arc<dyn Engine> = Arc::new(disk.open()?);
-        let order = Order {
-            relatives: self.relatives(self.cluster.id()),
-            ..order(self.cluster.successor())
-        };
         let origin = Origin::of_survivor(Survivor::read(&engine, SHARD).await?, &*engine);
-        make_cluster(&order, origin, engine).await?;
+        make_cluster(order, origin, engine).await?;
         Ok(disk)
     }
 
@@ -190,6 +189,7 @@ impl World<'_> {
         self.cluster.start_successor(disk);
         self.client.replace(self.cluster.operators_client());
         self.judge_everyone().await?;
+        self.read_sessions().await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {
                 if !faults::add_voter(self.cluster).await {

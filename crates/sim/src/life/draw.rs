@@ -78,6 +78,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
             clients: 4,
             pause_ms: dice.between(200, 600),
             deadline_ms: 2_000,
+            sessions: true,
             ..Workload::default()
         },
         founding: None,

@@ -3,7 +3,8 @@
 //!
 //! The judge *fence*: the replacement has each purge, ban and revocation that the old cluster has
 //! acknowledged, also during the restore, and knows that. The old cluster takes no write while the
-//! fence stands, not even right after a start of all its nodes.
+//! fence stands, not even right after a start of all its nodes. An account whose password has
+//! only got a new hash keeps it, and is not restricted.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl World<'_> {
         let (engine, done) =
             futures::try_join!(Box::pin(restore), Box::pin(self.act_on(&victims, &is_over)))?;
         self.count_fault("replacement of a living cluster");
-        require_all(&*engine, &victims[..done])?;
+        require_all(&*engine, &victims, done)?;
         self.require_fence().await?;
         for id in self.cluster.present() {
             self.cluster.cut_power(id);
@@ -76,7 +77,7 @@ impl World<'_> {
         eventually(JUDGE, "all nodes have stopped", has_stopped).await?;
         let engine = Box::pin(replacement(&order, &then)).await?;
         self.count_fault("replacement of a stopped cluster");
-        require_all(&*engine, &victims[..done])?;
+        require_all(&*engine, &victims, done)?;
         for id in &nodes {
             self.archive_every(*id, 1);
             self.cluster.release(*id);
@@ -96,8 +97,11 @@ impl World<'_> {
     /// Returns the accounts to change, an archived moment that has them, and the order to go back.
     async fn prepare_replacement(&self) -> Judged<(Vec<Victim>, Checkpoint, Order)> {
         let victims = self.create_victims().await?;
+        let id = rehashed(&victims);
+        let password = self.create_with_password(&id).await?;
         self.checkpoint().await?;
         let then = self.go_back(0);
+        self.rehash(&id, password).await?;
         then.await_archive().await?;
         let order = Order {
             purpose: Some(Purpose::Replace),
@@ -177,6 +181,11 @@ impl World<'_> {
     }
 }
 
+/// The id of the account whose password gets a new hash after the restored moment.
+fn rehashed(victims: &[Victim]) -> String {
+    format!("{}-rehashed", victims.first().map_or("", |(id, _)| id))
+}
+
 /// The state of a replacement, which must know that it has the old cluster's end.
 async fn replacement(order: &Order, then: &Checkpoint) -> Judged<Arc<dyn Engine>> {
     let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(0).open().map_err(|error| failed(error.into()))?);
@@ -187,17 +196,17 @@ async fn replacement(order: &Order, then: &Checkpoint) -> Judged<Arc<dyn Engine>
     }
 }
 
-fn require_all(engine: &dyn Engine, victims: &[Victim]) -> Judged {
-    match lacking(engine, victims).map_err(failed)? {
+fn require_all(engine: &dyn Engine, victims: &[Victim], done: usize) -> Judged {
+    match lacking(engine, victims, done).map_err(failed)? {
         Some(wrong) => Err(Violation::new(JUDGE, format!("the replacement lacks {wrong}"))),
         None => Ok(()),
     }
 }
 
-/// The first change of these accounts that a state lacks.
-fn lacking(engine: &dyn Engine, victims: &[Victim]) -> Result<Option<String>, Failed> {
+/// The first change of the first `done` accounts that a state lacks, or the rehashed password.
+fn lacking(engine: &dyn Engine, victims: &[Victim], done: usize) -> Result<Option<String>, Failed> {
     let rows = rows_in(&engine.view().into())?;
-    for (number, (id, _)) in victims.iter().enumerate() {
+    for (number, (id, _)) in victims[..done].iter().enumerate() {
         let account = AccountId::new(id.clone())?;
         let state = rows.account(&account)?.map(|one| one.value.state());
         let (what, is_there) = match number % 3 {
@@ -209,5 +218,10 @@ fn lacking(engine: &dyn Engine, victims: &[Victim]) -> Result<Option<String>, Fa
             return Ok(Some(format!("the {what} of {id}")));
         }
     }
-    Ok(None)
+    let id = AccountId::new(rehashed(victims))?;
+    let is_active = rows
+        .account(&id)?
+        .is_some_and(|one| one.value.state() == AccountState::Active);
+    let can_log_in = is_active && rows.get::<kind::Credentials>(&id)?.is_some();
+    Ok((!can_log_in).then(|| format!("a usable password of {id}")))
 }

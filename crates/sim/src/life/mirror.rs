@@ -41,7 +41,7 @@ impl World<'_> {
     /// A new process copies a change. The one that it has replaced then sends the old row.
     async fn copy(&self, who: usize, old: v1::ImportItem) -> Judged {
         use v1::ImportAction::{Rejected, Skipped, Updated};
-        let id = &old.account_id;
+        let (id, invoked) = (&old.account_id, trace::now());
         require(
             self.add_credential(id).await?.is_none(),
             id,
@@ -83,7 +83,7 @@ impl World<'_> {
             "was not copied",
         )?;
         for deed in deeds {
-            self.people.borrow_mut()[who].note(FIRST, deed);
+            self.note(who, FIRST, invoked, deed);
         }
         require(
             self.import(&old, Some(replaced)).await?.is_none(),

@@ -121,7 +121,7 @@ impl World<'_> {
     /// Makes a request, and notes its effect.
     pub(super) async fn ask(&self, who: usize, side: usize, wish: Wish) -> Judged {
         let person = self.person(who);
-        let id = &person.ids[side];
+        let (id, invoked) = (&person.ids[side], trace::now());
         let deed = match wish {
             Wish::Create => self.create(id).await?,
             Wish::Item => self.put_item(id).await?,
@@ -151,7 +151,7 @@ impl World<'_> {
             ));
         }
         if let Some(deed) = deed {
-            self.people.borrow_mut()[who].note(side, deed);
+            self.note(who, side, invoked, deed);
         }
         Ok(())
     }

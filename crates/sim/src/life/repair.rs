@@ -8,6 +8,7 @@ use crate::config::Fault;
 use crate::judges::Violation;
 use crate::judges::person::{Deed, FIRST, Stage, Thing};
 use crate::privacy::{REALM, name};
+use crate::trace;
 use crate::workload::request::request_id;
 
 fn forbid(has_happened: bool, id: &str, what: &str) -> Judged {
@@ -51,11 +52,11 @@ impl World<'_> {
             || self.restrict_under(id, &first).await?
             || self.patch(id, "repair", &first).await?;
         forbid(is_changed, id, "was changed under a stale etag")?;
-        let second = self.etag_of(id).await?;
+        let (second, invoked) = (self.etag_of(id).await?, trace::now());
         if !self.revoke_under(id, &added, &second).await? {
             return forbid(self.etag_of(id).await? == second, id, "refused its current etag");
         }
-        self.people.borrow_mut()[who].note(FIRST, Deed::Removed(thing));
+        self.note(who, FIRST, invoked, Deed::Removed(thing));
         Ok(())
     }
 

@@ -79,6 +79,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
         consumers: CONSUMERS,
         roles: one_of(choices, &[0, 1]) == 1,
         logins: false,
+        sessions: false,
         items: false,
         privacy: false,
         weights,

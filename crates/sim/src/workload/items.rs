@@ -56,7 +56,6 @@ pub(super) fn run(
             dice: Dice::new(configuration.seed, CHOICES + whose),
             etags: BTreeMap::new(),
             codes: BTreeMap::new(),
-            has_all_features: configuration.gets_all_features(),
             until,
         });
     let cluster = Arc::clone(cluster);
@@ -71,8 +70,7 @@ pub(super) fn run(
 }
 
 /// Reads all items of all pairs once more, so that the judge sees what the run has left of them.
-pub async fn read_items(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) {
-    let with_realm = configuration.gets_all_features();
+pub async fn read_items(cluster: &Cluster, recorder: &Recorder) {
     let (client, own) = (cluster.operators_client(), recorder.clone());
     let work = cluster.operators_machine().spawn(async move {
         let events = own.history().items.into_iter();
@@ -90,7 +88,7 @@ pub async fn read_items(cluster: &Cluster, configuration: &Configuration, record
                 },
                 now(),
             );
-            let all: Vec<Place> = all_places(with_realm).collect();
+            let all: Vec<Place> = all_places().collect();
             match Box::pin(pair.batch_get(&all)).await {
                 Ok(answer) => note(&own, &pair, invoked, ItemCall::Read(None, all), Some(answer)),
                 Err(error) => own.violation(format!("the items of pair {number} cannot be read: {error}")),
@@ -132,8 +130,6 @@ struct Service {
     etags: BTreeMap<Place, u64>,
     /// What it last put into the realm's items.
     codes: BTreeMap<Place, String>,
-    /// Otherwise the upgrade stays unfinished, and it makes only the calls of the last release.
-    has_all_features: bool,
     until: Instant,
 }
 
@@ -160,8 +156,8 @@ impl Service {
             (Instant::now() < self.until).then_some(())?;
             let side = self.dice.below(2) as Side;
             match self.dice.below(25) {
-                20 if self.has_all_features => Box::pin(self.read_of_realm()).await,
-                21.. if self.has_all_features => {
+                20 => Box::pin(self.read_of_realm()).await,
+                21.. => {
                     let call = self.change_of_realm(side);
                     Box::pin(self.change(&[call])).await?;
                 }
@@ -212,7 +208,7 @@ impl Service {
                 let place = self.place(0, &UNIQUE);
                 let call = match self.dice.below(5) {
                     0 | 1 => ItemCall::Take(place),
-                    2 if self.has_all_features => ItemCall::Increment(place, 1, None),
+                    2 => ItemCall::Increment(place, 1, None),
                     _ => self.update(place),
                 };
                 ItemCall::ByKey(Box::new(call))
@@ -258,9 +254,6 @@ impl Service {
             .dice
             .percent(if ttl_ms.is_none() { 80 } else { 30 })
             .then(|| self.value());
-        if value.is_none() && ttl_ms.is_none() && !self.has_all_features {
-            return ItemCall::Take(place);
-        }
         ItemCall::Update(place, value, ttl_ms)
     }
 
@@ -372,7 +365,7 @@ impl Service {
                 self.pair.get(place).await,
             ),
             4..=6 => {
-                let all: Vec<Place> = all_places(self.has_all_features).collect();
+                let all: Vec<Place> = all_places().collect();
                 (ItemCall::Read(None, all.clone()), self.pair.batch_get(&all).await)
             }
             7 => {

@@ -4,14 +4,20 @@
 //! replace, revoke and add credentials, create and redeem codes, merge the accounts and separate
 //! them again. They try what is used up or has ended as readily as what is valid. After some steps
 //! they begin with a new pair. `judges::logins` checks what has succeeded.
+//!
+//! In `endings`, two more clients use the sessions of the same accounts. So all clients record the
+//! calls that end sessions, whatever their outcome.
 
 mod codes;
 mod credentials;
+mod endings;
 mod sessions;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use holdfast_client::v1::add_restriction_request::End;
 use holdfast_client::{CallOptions, Client, v1};
 use parking_lot::Mutex;
@@ -22,6 +28,7 @@ pub(super) use self::sessions::declare;
 use super::dice::Dice;
 use super::repeats::Late;
 use super::request::{REALM, name, request_id};
+use super::sessions::{COLLECTION, Known, Service, rules};
 use super::{Recorder, convert};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
@@ -34,8 +41,10 @@ const CHOICES: u64 = 700;
 const STEPS: u64 = 50;
 /// The number of failed logins in a row after which the realm restricts an account.
 pub(crate) const FAILURES_MAX: u32 = 2;
-/// The codes of restrictions. The second is that of the realm's lockout.
-const RESTRICTIONS: [&str; 2] = ["fraud", "login_failures"];
+/// The code of the realm's lockout.
+const LOCKOUT: &str = "login_failures";
+/// The codes of the restrictions that stay.
+const RESTRICTIONS: [&str; 2] = ["fraud", LOCKOUT];
 /// Restrictions last a multiple of this, which is longer than a lockout and any jump of a clock.
 const RESTRICTION_MS: u64 = 10 * 3_600_000;
 
@@ -47,36 +56,54 @@ pub(super) fn run(
     recorder: &Recorder,
     until: Instant,
 ) -> impl Future<Output = Vec<Late>> + use<> {
-    let (cluster, recorder, seed) = (Arc::clone(cluster), recorder.clone(), configuration.seed);
-    let options = CallOptions::deadline(Duration::from_millis(configuration.workload.deadline_ms));
+    let (cluster, recorder, configuration) = (Arc::clone(cluster), recorder.clone(), configuration.clone());
     async move {
-        let mut seeds = Dice::new(seed, CHOICES);
-        let mut number = 0;
+        let mut seeds = Dice::new(configuration.seed, CHOICES);
+        let (mut number, mut has_sessions) = (0, false);
         while Instant::now() < until {
             number += 1;
+            if configuration.workload.sessions && !has_sessions {
+                has_sessions = Box::pin(declare_sessions(&cluster, &configuration, &recorder)).await;
+            }
             let pair = Arc::new(Pair {
                 number,
                 first_step: time_step() - 2 * STEPS,
+                is_restricted: AtomicBool::new(false),
+                may_end_realm: !configuration.has_twins(),
                 codes: Mutex::default(),
+                sessions: Known::default(),
             });
-            let [mut one, other] = [1, 2].map(|person| Person {
-                client: cluster.operators_client(),
-                options: options.clone(),
-                recorder: recorder.clone(),
-                dice: Dice::new(seeds.below(u64::MAX), person),
-                pair: Arc::clone(&pair),
-                read: [Vec::new(), Vec::new()],
-            });
-            match Box::pin(one.open_accounts()).await {
-                Some(()) => drop(futures::join!(
-                    Box::pin(one.live(until)),
-                    Box::pin(other.live(until))
-                )),
-                None => sleep(Duration::from_millis(300)).await,
+            let mut person = |whose| {
+                let seed = seeds.below(u64::MAX);
+                Person::new(&configuration, &cluster, &recorder, &pair, seed, whose)
+            };
+            let [mut one, other] = [1, 2].map(&mut person);
+            if Box::pin(one.open_accounts()).await.is_none() {
+                sleep(Duration::from_millis(300)).await;
+                continue;
             }
+            let mut more: Vec<_> = (3..=4).filter(|_| has_sessions).map(person).collect();
+            futures::join!(
+                Box::pin(one.live(until)),
+                Box::pin(other.live(until)),
+                join_all(more.iter_mut().map(|one| one.use_sessions(false, until)))
+            );
+            join_all(more.iter_mut().map(|one| one.use_sessions(true, until))).await;
         }
         Vec::new()
     }
+}
+
+/// Declares the collection that the store ends. That fails until the upgrade is final.
+async fn declare_sessions(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
+    let client = cluster.operators_client();
+    let is_declared = sessions::add_collection(&client, COLLECTION, rules())
+        .await
+        .is_ok();
+    if is_declared && !configuration.gets_all_features() {
+        recorder.violation("sessions were declared before the upgrade was final".into());
+    }
+    is_declared
 }
 
 /// The present time step of authenticator apps.
@@ -93,8 +120,13 @@ struct Pair {
     number: u64,
     /// The time steps of its logins follow this one, and are not in the future.
     first_step: u64,
+    /// Whether it may have restrictions that stay.
+    is_restricted: AtomicBool,
+    /// `EndRealmSessions` has no request id, so a copy of it would end sessions again.
+    may_end_realm: bool,
     /// The verification codes of both, oldest first.
     codes: Mutex<Vec<Code>>,
+    sessions: Known,
 }
 
 impl Pair {
@@ -116,12 +148,42 @@ struct Person {
     pair: Arc<Pair>,
     /// The credentials of each account as this client last read them. They may be out of date.
     read: [Vec<v1::Credential>; 2],
+    sessions: Service,
 }
 
 impl Person {
+    fn new(
+        configuration: &Configuration,
+        cluster: &Cluster,
+        recorder: &Recorder,
+        pair: &Arc<Pair>,
+        seed: u64,
+        whose: u64,
+    ) -> Self {
+        let client = cluster.operators_client();
+        let options = CallOptions::deadline(Duration::from_millis(configuration.workload.deadline_ms));
+        Person {
+            sessions: Service {
+                client: client.clone(),
+                options: options.clone(),
+                recorder: recorder.clone(),
+                realm: REALM,
+                dice: Dice::new(seed, CHOICES + whose),
+                known: Arc::clone(&pair.sessions),
+            },
+            client,
+            options,
+            recorder: recorder.clone(),
+            dice: Dice::new(seed, whose),
+            pair: Arc::clone(pair),
+            read: [Vec::new(), Vec::new()],
+        }
+    }
+
     /// Creates both accounts. Every other pair is restricted. `None`: a call has failed.
     async fn open_accounts(&mut self) -> Option<()> {
         let is_restricted = self.dice.percent(50);
+        self.pair.is_restricted.store(is_restricted, Ordering::Relaxed);
         for side in [0, 1] {
             let email = v1::Identifier {
                 kind: v1::IdentifierKind::Email.into(),
@@ -160,8 +222,8 @@ impl Person {
             let _ = match self.dice.below(20) {
                 0..=5 => Box::pin(self.log_in(side, step)).await,
                 6..=8 => Box::pin(self.replace_credential(side)).await,
-                9 => Box::pin(self.revoke_and_add(side)).await,
-                10 => Box::pin(self.change_password(side)).await,
+                9 => Box::pin(self.revoke_and_add(side, None)).await,
+                10 => Box::pin(self.change_password(side, None)).await,
                 11 | 12 => Box::pin(self.create_codes(side)).await,
                 13..=16 => Box::pin(self.redeem_code()).await,
                 17 => Box::pin(self.fail_to_log_in(side)).await,
@@ -215,7 +277,11 @@ impl Person {
             read_mask: None,
         };
         let invoked = trace::now();
-        if let Ok(answer) = self.client.undo_merge(undo, &self.options).await {
+        let answer = self.client.undo_merge(undo, &self.options).await;
+        for side in [0, 1] {
+            self.note_ending(side, invoked, "undone merge", &answer);
+        }
+        if let Ok(answer) = answer {
             let account = answer.account.filter(|now| now.revision == answer.revision)?;
             self.note(invoked, 1, LoginFact::Seen(ends(&account.restrictions)));
             return self.read(0).await;
@@ -228,11 +294,17 @@ impl Person {
             read_mask: None,
         };
         let invoked = trace::now();
-        let answer = self.client.merge_accounts(merge, &self.options).await.ok()?;
-        let account = answer.account.filter(|now| now.revision == answer.revision)?;
+        let answer = self.client.merge_accounts(merge, &self.options).await;
+        self.note_ending(1, invoked, "merge", &answer);
+        if answer.is_err() {
+            self.note_ending(0, invoked, "merge with a ban", &answer);
+        }
+        let answer = answer.ok()?;
+        let account = answer.account.filter(|now| now.revision == answer.revision);
+        self.note_survivor(invoked, account.as_ref().map(|now| &now.restrictions[..]));
         let merged = LoginFact::Merged {
             other: self.pair.account(1),
-            restrictions: ends(&account.restrictions),
+            restrictions: ends(&account?.restrictions),
         };
         self.note(invoked, 0, merged);
         self.read(0).await

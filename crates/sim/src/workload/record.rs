@@ -9,6 +9,7 @@ use super::repeats::Late;
 use super::trace_text;
 use crate::history::{
     Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING,
+    SessionEvent,
 };
 use crate::trace;
 
@@ -117,6 +118,17 @@ impl Recorder {
     pub(super) fn login(&self, event: LoginEvent) {
         trace::event("login", &format!("account={} {:?}", event.account, event.fact));
         self.lock().history.logins.push(event);
+    }
+
+    /// Records what a call has shown about sessions.
+    pub(super) fn session(&self, event: SessionEvent) {
+        trace::event("session", &format!("account={} {:?}", event.account, event.fact));
+        self.lock().history.sessions.push(event);
+    }
+
+    /// Reads or changes the events about sessions.
+    pub(crate) fn sessions<T>(&self, act: impl FnOnce(&mut Vec<SessionEvent>) -> T) -> T {
+        act(&mut self.lock().history.sessions)
     }
 
     /// Records a call about items that has ended.

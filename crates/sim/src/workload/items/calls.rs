@@ -57,11 +57,8 @@ pub(super) fn places(side: Side) -> impl DoubleEndedIterator<Item = Place> {
 }
 
 /// All items of a pair.
-pub(super) fn all_places(with_realm: bool) -> impl Iterator<Item = Place> {
-    [0, 1]
-        .into_iter()
-        .chain(with_realm.then_some(NO_ACCOUNT))
-        .flat_map(places)
+pub(super) fn all_places() -> impl Iterator<Item = Place> {
+    [0, 1, NO_ACCOUNT].into_iter().flat_map(places)
 }
 
 /// How many of [`KEYS`] a collection uses.
@@ -131,7 +128,7 @@ impl Pair {
             parent: self.realm.clone(),
             collection: collection_id(collection),
             key: self.key(KEYS[key]),
-            consistency: None,
+            ..Default::default()
         };
         match Box::pin(self.client.lookup_item(request, &self.options)).await {
             Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.found(None)),
@@ -243,7 +240,7 @@ impl Pair {
 
     fn found(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
         let view = |item: v1::Item| {
-            let place = all_places(true).find(|place| self.item(*place) == item.name)?;
+            let place = all_places().find(|place| self.item(*place) == item.name)?;
             let value = match item.value? {
                 v1::item::Value::Data(data) => String::from_utf8(data.to_vec()).ok()?,
                 v1::item::Value::Json(text) => text,

@@ -38,9 +38,6 @@ pub(in crate::workload) async fn declare(
         (Collection::Unique, v1::OnMerge::Move, None),
         (Collection::Unowned, v1::OnMerge::Move, None),
     ];
-    let collections = collections
-        .into_iter()
-        .filter(|(collection, ..)| *collection != Collection::Unowned || configuration.gets_all_features());
     let collections = collections.map(|(collection, on_merge, ttl_ms)| {
         let of_realm = collection == Collection::Unowned;
         let rules = v1::Collection {
@@ -70,7 +67,7 @@ pub(in crate::workload) async fn declare(
         .unwrap_or_default();
     if first.config.is_none_or(|config| config.collections.is_empty()) {
         let config = v1::RealmConfig {
-            collections: collections.collect(),
+            collections: collections.into(),
             ..Default::default()
         };
         let (realm, update_mask) = with_rules(REALM, config, &["collections"]);
@@ -167,14 +164,12 @@ impl Service {
             self.recorder.violation("a new realm has items of another".into());
         }
         self.pair.create(0).await?;
-        if self.has_all_features {
-            let counter = Place(NO_ACCOUNT, Collection::Unowned, 0);
-            Box::pin(
-                self.pair
-                    .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
-            )
-            .await?;
-        }
+        let counter = Place(NO_ACCOUNT, Collection::Unowned, 0);
+        Box::pin(
+            self.pair
+                .increment(self.pair.item(counter), 1, Some(60_000), String::new()),
+        )
+        .await?;
         for place in places(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)

@@ -3,6 +3,8 @@
 use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
+use super::credentials::credential;
+use super::endings::keeping;
 use super::{Person, Side};
 use crate::history::LoginFact;
 use crate::trace;
@@ -75,7 +77,10 @@ impl Person {
         };
         let invoked = trace::now();
         let answer = self.client.redeem_verification_code(request, &self.options).await;
-        answer.ok()?;
+        match sets_password {
+            true => self.note_ending(side, invoked, "reset", &answer)?,
+            false => drop(answer.ok()?),
+        }
         let redeemed = LoginFact::CodeRedeemed {
             code: text,
             purpose: purpose.as_str_name().to_owned(),
@@ -85,14 +90,40 @@ impl Person {
         Some(())
     }
 
-    pub(super) async fn change_password(&mut self, side: Side) -> Option<()> {
-        self.read(side).await?;
-        let is_password = |one: &&v1::Credential| matches!(one.value, Some(Value::PasswordHash(_)));
-        let id = self.read[side].iter().find(is_password)?.credential_id.clone();
-        let password = Value::PasswordHash(self.new_password());
-        let invoked = trace::now();
-        self.replace(side, id, password).await?;
+    /// `kept`: the key of a session that stays.
+    pub(super) async fn change_password(&mut self, side: Side, kept: Option<String>) -> Option<()> {
+        let id = self.read_password(side).await?.credential_id;
+        let (kept_session, ends) = keeping(kept);
+        let request = v1::ReplaceCredentialRequest {
+            kept_session,
+            ..self.new_password_for(side, id)
+        };
+        let (invoked, account) = (trace::now(), self.pair.account(side));
+        let answer = self.client.replace_credential(request, &self.options).await;
+        self.sessions
+            .note_ending(&account, invoked, "new password", ends, &answer);
+        answer.ok()?;
         self.note(invoked, side, LoginFact::PasswordChanged);
         Some(())
+    }
+
+    pub(super) async fn read_password(&mut self, side: Side) -> Option<v1::Credential> {
+        self.read(side).await?;
+        let is_password = |one: &&v1::Credential| matches!(one.value, Some(Value::PasswordHash(_)));
+        self.read[side].iter().find(is_password).cloned()
+    }
+
+    pub(super) fn new_password_for(
+        &mut self,
+        side: Side,
+        credential_id: String,
+    ) -> v1::ReplaceCredentialRequest {
+        v1::ReplaceCredentialRequest {
+            name: self.name(side),
+            credential_id,
+            credential: Some(credential(Value::PasswordHash(self.new_password()))),
+            request_id: self.request_id(),
+            ..v1::ReplaceCredentialRequest::default()
+        }
     }
 }

@@ -7,6 +7,7 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_client::v1::record_login_request::Used;
 
+use super::endings::keeping;
 use super::{Pair, Person, Side};
 use crate::history::LoginFact;
 use crate::trace;
@@ -160,18 +161,24 @@ impl Person {
     }
 
     /// Revokes a credential. The account that it came from then gets one from its pool, after the
-    /// merge is undone if there is one.
-    pub(super) async fn revoke_and_add(&mut self, side: Side) -> Option<()> {
+    /// merge is undone if there is one. `kept`: the key of a session that stays.
+    pub(super) async fn revoke_and_add(&mut self, side: Side, kept: Option<String>) -> Option<()> {
         let credential = self.pick(side).await?;
         let (kind, owner) = self.pair.source(&credential.value?)?;
+        let (kept_session, ends) = keeping(kept);
         let request = v1::RevokeCredentialRequest {
             name: self.name(side),
             credential_id: credential.credential_id,
             request_id: self.request_id(),
             context: None,
             account_etag: String::new(),
+            kept_session,
         };
-        self.client.revoke_credential(request, &self.options).await.ok()?;
+        let (invoked, account) = (trace::now(), self.pair.account(side));
+        let answer = self.client.revoke_credential(request, &self.options).await;
+        self.sessions
+            .note_ending(&account, invoked, "revocation", ends, &answer);
+        answer.ok()?;
         if owner != side {
             self.merge_or_undo().await?;
         }
@@ -204,7 +211,7 @@ impl Person {
             .map(drop)
     }
 
-    pub(super) async fn replace(&mut self, side: Side, credential_id: String, value: Value) -> Option<()> {
+    async fn replace(&mut self, side: Side, credential_id: String, value: Value) -> Option<()> {
         let request = v1::ReplaceCredentialRequest {
             name: self.name(side),
             credential_id,
@@ -212,15 +219,17 @@ impl Person {
             request_id: self.request_id(),
             ..v1::ReplaceCredentialRequest::default()
         };
-        self.client
-            .replace_credential(request, &self.options)
-            .await
-            .ok()
-            .map(drop)
+        let (invoked, cause) = (trace::now(), "replacement");
+        match self.client.replace_credential(request, &self.options).await {
+            // The credential may have had this secret already.
+            Ok(_) => self.note_success(side, invoked, cause, false),
+            failed => self.note_ending(side, invoked, cause, &failed)?,
+        }
+        Some(())
     }
 }
 
-fn credential(value: Value) -> v1::Credential {
+pub(super) fn credential(value: Value) -> v1::Credential {
     v1::Credential {
         value: Some(value),
         ..v1::Credential::default()

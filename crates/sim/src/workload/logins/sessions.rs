@@ -1,5 +1,5 @@
-//! Logins that store a session. Sessions have unique keys and move with a merge, so a lookup finds
-//! each one whatever has happened to its account.
+//! Logins that store a session in an ordinary collection, which the store does not end. Its keys
+//! are unique and move with a merge, so a lookup finds each one whatever has happened since.
 
 use std::time::Duration;
 
@@ -14,8 +14,22 @@ use crate::workload::request::REALM;
 
 const SESSIONS: &str = "sessions";
 
-/// Adds the collection of sessions to those of the realm.
+/// Adds the collection of these sessions to those of the realm.
 pub(in crate::workload) async fn declare(client: &Client) -> Result<(), ClientError> {
+    let rules = v1::Collection {
+        unique_keys: Some(true),
+        on_merge: v1::OnMerge::Move.into(),
+        ..Default::default()
+    };
+    add_collection(client, SESSIONS, rules).await
+}
+
+/// Adds a collection to the realm, unless it has it.
+pub(super) async fn add_collection(
+    client: &Client,
+    id: &str,
+    rules: v1::Collection,
+) -> Result<(), ClientError> {
     let options = CallOptions::deadline(Duration::from_secs(10));
     let request = v1::GetRealmRequest {
         name: REALM.into(),
@@ -26,13 +40,8 @@ pub(in crate::workload) async fn declare(client: &Client) -> Result<(), ClientEr
         .await?
         .realm
         .unwrap_or_default();
-    let sessions = v1::Collection {
-        unique_keys: Some(true),
-        on_merge: v1::OnMerge::Move.into(),
-        ..Default::default()
-    };
     let collections = &mut realm.config.get_or_insert_default().collections;
-    if collections.insert(SESSIONS.into(), sessions).is_some() {
+    if collections.insert(id.into(), rules).is_some() {
         return Ok(());
     }
     let request = v1::UpdateRealmRequest {
@@ -113,7 +122,7 @@ impl Person {
             parent: REALM.into(),
             collection: SESSIONS.into(),
             key,
-            consistency: None,
+            ..Default::default()
         };
         match self.client.lookup_item(request, &self.options).await {
             Ok(_) => Some(true),

@@ -1,0 +1,241 @@
+//! Sessions: they end when they must, and only then.
+//!
+//! *Properties.* A *ticket* is a session or a session stamp.
+//!
+//! - After an acknowledged ban, reset, deletion, undone merge, logout, restore or the like, no
+//!   earlier ticket is valid. No read finds it, and no write succeeds with it. A session is as old
+//!   as the stamp or the session that it was made from, so a login that races a ban ends, too.
+//! - A ticket that was found invalid stays so.
+//! - No other event ends a ticket.
+//!
+//! *Algorithm.* One call is before another if it returned before the other began. A valid ticket
+//! is wrong if a certain ending lies between its first sight and now. An invalid one is wrong if no
+//! ending can have happened since its last sight.
+//!
+//! *What it cannot detect.* A ticket that ends without a cause while an ending of its account has
+//! an unknown outcome, and a write that is refused for another reason than an ended ticket.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Verdict;
+use crate::history::{Ends, SessionEvent, SessionFact, Ticket};
+
+const JUDGE: &str = "sessions";
+
+/// Checks all events of one realm.
+pub fn judge(events: &[SessionEvent]) -> Verdict {
+    let mut verdict = Verdict::default();
+    let mut by_account: BTreeMap<&str, Vec<&SessionEvent>> = BTreeMap::new();
+    for event in events {
+        by_account.entry(&event.account).or_default().push(event);
+    }
+    let of_realm = by_account.remove("").unwrap_or_default();
+    for mut own in by_account.into_values() {
+        own.extend(&of_realm);
+        for event in &own {
+            let wrong = match &event.fact {
+                SessionFact::Valid(ticket) | SessionFact::Created { session: ticket, .. } => {
+                    ended_before(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
+                }
+                SessionFact::Invalid(ticket) => {
+                    still_valid(event, ticket, &own).map(|sight| ("nothing has ended this ticket", sight))
+                }
+                SessionFact::Ended { .. } => continue,
+            };
+            verdict.checked += 1;
+            if let Some((what, other)) = wrong {
+                verdict.violation(JUDGE, format!("{what}: {event:?}, although {other:?}"), []);
+                // The account's later events would only repeat this.
+                break;
+            }
+        }
+    }
+    verdict
+}
+
+/// Takes the events back to the moment `then`, for a restore at `now` that keeps sessions.
+///
+/// The restore repeats erasures, also those of earlier clusters. So it may end the sessions of each
+/// account whose sessions have ever ended.
+pub fn go_back(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
+    let ends_all = |one: &&SessionEvent| matches!(one.fact, SessionFact::Ended { ends: Ends::All, .. });
+    let ended = events.iter().filter(ends_all).map(|one| one.account.clone());
+    let doubted: BTreeSet<_> = ended.filter(|account| !account.is_empty()).collect();
+    events.retain(|event| event.invoked < then);
+    events.extend(doubted.into_iter().map(|account| SessionEvent {
+        invoked: now,
+        returned: now,
+        account,
+        fact: SessionFact::Ended {
+            cause: "restore that keeps sessions".into(),
+            ends: Ends::All,
+            is_certain: false,
+        },
+    }));
+}
+
+/// The events that show the ticket as valid.
+fn sights<'e>(ticket: &Ticket, all: &[&'e SessionEvent]) -> impl Iterator<Item = &'e SessionEvent> {
+    all.iter().copied().filter(move |event| match &event.fact {
+        SessionFact::Valid(one) | SessionFact::Created { session: one, .. } => one == ticket,
+        SessionFact::Invalid(_) | SessionFact::Ended { .. } => false,
+    })
+}
+
+/// Looks for what has certainly ended the ticket, or one that it was made from, before `event`.
+fn ended_before<'e>(
+    event: &SessionEvent,
+    ticket: &'e Ticket,
+    all: &[&'e SessionEvent],
+) -> Option<&'e SessionEvent> {
+    let mut line = vec![ticket];
+    loop {
+        let oldest = *line.last()?;
+        let since = sights(oldest, all).map(|sight| sight.returned).min()?;
+        let ends_it = |other: &&SessionEvent| match &other.fact {
+            SessionFact::Ended {
+                ends,
+                is_certain: true,
+                ..
+            } => match ends {
+                Ends::All => true,
+                Ends::AllBut(kept) => !line.contains(&kept),
+                Ends::Only(one) => one == ticket,
+            },
+            SessionFact::Invalid(one) => one == ticket && oldest == ticket,
+            _ => false,
+        };
+        let is_between = |other: &&SessionEvent| since < other.invoked && other.returned < event.invoked;
+        if let Some(end) = all.iter().copied().filter(is_between).find(ends_it) {
+            return Some(end);
+        }
+        line.push(all.iter().find_map(|other| match &other.fact {
+            SessionFact::Created { session, from } if session == oldest => Some(from),
+            _ => None,
+        })?);
+    }
+}
+
+/// The last sight of the ticket before `event`, unless something may have ended it since.
+fn still_valid<'e>(
+    event: &SessionEvent,
+    ticket: &Ticket,
+    all: &[&'e SessionEvent],
+) -> Option<&'e SessionEvent> {
+    let before = sights(ticket, all).filter(|sight| sight.returned < event.invoked);
+    let last = before.max_by_key(|sight| sight.invoked)?;
+    let may_end_it = |other: &&SessionEvent| match &other.fact {
+        SessionFact::Ended { ends, .. } => match ends {
+            Ends::All => true,
+            Ends::AllBut(kept) => kept != ticket,
+            Ends::Only(one) => one == ticket,
+        },
+        _ => false,
+    };
+    let overlaps = |other: &&SessionEvent| last.invoked <= other.returned && other.invoked <= event.returned;
+    let cause = all.iter().copied().filter(overlaps).find(may_end_it);
+    cause.is_none().then_some(last)
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::SessionFact::{Invalid, Valid};
+    use super::*;
+
+    fn stamp() -> Ticket {
+        Ticket::Stamp("s".into())
+    }
+
+    fn session(key: &str) -> Ticket {
+        Ticket::Session(key.into())
+    }
+
+    fn event(account: &str, (invoked, returned): (u64, u64), fact: SessionFact) -> SessionEvent {
+        SessionEvent {
+            invoked,
+            returned,
+            account: account.into(),
+            fact,
+        }
+    }
+
+    fn created(time: (u64, u64), key: &str, from: Ticket) -> SessionEvent {
+        let session = session(key);
+        event("a", time, SessionFact::Created { session, from })
+    }
+
+    fn ended(account: &str, time: (u64, u64), ends: Ends) -> SessionEvent {
+        let fact = SessionFact::Ended {
+            cause: String::new(),
+            ends,
+            is_certain: time.1 != u64::MAX,
+        };
+        event(account, time, fact)
+    }
+
+    /// A stamp is read until time 1, and gives the session `k` until time 5. Then `more` happens.
+    fn history(more: &[SessionEvent]) -> Vec<SessionEvent> {
+        let login = [event("a", (0, 1), Valid(stamp())), created((2, 5), "k", stamp())];
+        [&login, more].concat()
+    }
+
+    /// Whether a read at time 20 may find the ticket, and whether it may miss it.
+    fn allowed(events: &[SessionEvent], ticket: &Ticket) -> [bool; 2] {
+        [Valid(ticket.clone()), Invalid(ticket.clone())].map(|fact| {
+            let events = [events, &[event("a", (20, 21), fact)]].concat();
+            judge(&events).violations.is_empty()
+        })
+    }
+
+    const STAYS: [bool; 2] = [true, false];
+    const ENDS: [bool; 2] = [false, true];
+    const OPEN: [bool; 2] = [true, true];
+
+    #[test]
+    fn a_ticket_ends_with_its_account_or_realm_and_with_nothing_else() {
+        for ticket in [stamp(), session("k")] {
+            let after = |account, time| allowed(&history(&[ended(account, time, Ends::All)]), &ticket);
+            assert_eq!(after("a", (6, 7)), ENDS);
+            assert_eq!(after("", (6, 7)), ENDS);
+            assert_eq!(after("b", (6, 7)), STAYS);
+            assert_eq!(after("a", (6, 20)), OPEN);
+            assert_eq!(after("a", (6, u64::MAX)), OPEN);
+            assert_eq!(after("a", (3, 4)), ENDS, "during the login");
+        }
+    }
+
+    #[test]
+    fn a_logout_ends_one_session_and_a_change_can_keep_one() {
+        let logout = history(&[ended("a", (6, 7), Ends::Only(session("k")))]);
+        assert_eq!(allowed(&logout, &session("k")), ENDS);
+        assert_eq!(allowed(&logout, &stamp()), STAYS);
+        let change = history(&[
+            ended("a", (6, 7), Ends::AllBut(session("k"))),
+            ended("a", (8, 9), Ends::Only(session("k"))),
+            created((8, 9), "rotated", session("k")),
+        ]);
+        assert_eq!(allowed(&change[..3], &session("k")), STAYS);
+        assert_eq!(allowed(&change, &session("rotated")), STAYS);
+        assert_eq!(allowed(&change, &stamp()), ENDS);
+    }
+
+    #[test]
+    fn nothing_brings_a_ticket_back() {
+        let late = history(&[ended("a", (6, 7), Ends::All), created((8, 9), "late", stamp())]);
+        assert_eq!(judge(&late).violations.len(), 1);
+        let missed = history(&[
+            ended("a", (6, u64::MAX), Ends::All),
+            event("a", (8, 9), Invalid(session("k"))),
+        ]);
+        assert_eq!(allowed(&missed, &session("k")), ENDS);
+    }
+
+    #[test]
+    fn a_restore_that_keeps_sessions_undoes_a_logout_but_perhaps_no_deletion() {
+        for (ends, expected) in [(Ends::Only(session("k")), STAYS), (Ends::All, OPEN)] {
+            let mut events = history(&[ended("a", (7, 8), ends)]);
+            go_back(&mut events, 6, 10);
+            assert_eq!(allowed(&events, &session("k")), expected);
+        }
+    }
+}

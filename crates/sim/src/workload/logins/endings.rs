@@ -1,0 +1,269 @@
+//! Two more clients of a pair. They use sessions, and make the changes that end them or must not.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_client::v1::identifier_change::Change;
+use holdfast_client::{ClientError, v1};
+use tokio::time::{Instant, sleep};
+
+use super::{LOCKOUT, Person, Side};
+use crate::history::{Ends, LoginFact, SessionFact, Ticket};
+use crate::trace;
+use crate::workload::request::REALM;
+use crate::workload::sessions::COLLECTION;
+
+/// The number of steps while the other clients work on the pair, and after they have left.
+const STEPS: u64 = 100;
+const LAST_STEPS: u64 = 15;
+const ISSUER: &str = "https://id.example.net";
+
+/// What the codes of all bans of one account begin with.
+fn ban_prefix(side: Side) -> String {
+    format!("ban_{side}_")
+}
+
+/// The session that a change keeps, as a request names it and as the judge does.
+pub(super) fn keeping(key: Option<String>) -> (Option<v1::KeptSession>, Ends) {
+    let ends = key.clone().map(Ticket::Session).map_or(Ends::All, Ends::AllBut);
+    let collection = COLLECTION.into();
+    (key.map(|key| v1::KeptSession { collection, key }), ends)
+}
+
+impl Person {
+    /// The judge of logins expects its own sessions to stay, so only the last steps may delete.
+    pub(super) async fn use_sessions(&mut self, may_delete: bool, until: Instant) {
+        for _ in 0..if may_delete { LAST_STEPS } else { STEPS } {
+            if Instant::now() >= until {
+                return;
+            }
+            let side = self.dice.below(2) as Side;
+            let id = self.pair.account(side);
+            if self.dice.percent(80) {
+                Box::pin(self.use_session(side, &id)).await;
+            } else if Box::pin(self.change(side, may_delete)).await.is_some() {
+                self.sessions.check(&id).await;
+            }
+            sleep(Duration::from_millis(self.dice.between(1, 50))).await;
+        }
+    }
+
+    /// The judge of logins knows which accounts are restricted, and so may get no session.
+    async fn use_session(&mut self, side: Side, id: &str) -> Option<()> {
+        let invoked = trace::now();
+        let Some(key) = self.sessions.step(id).await else {
+            // The other clients soon cause a lockout, which would last for the rest of the run.
+            self.dice.percent(10).then_some(())?;
+            return Box::pin(self.lift_restrictions(side)).await;
+        };
+        self.sessions.look_up(id, &key).await?;
+        let completed = LoginFact::Completed {
+            succeeded: true,
+            has_session: true,
+        };
+        self.note(invoked, side, completed);
+        Some(())
+    }
+
+    async fn change(&mut self, side: Side, may_delete: bool) -> Option<()> {
+        let kept = self.sessions.recent_session(&self.pair.account(side));
+        match self.dice.below(24) {
+            0..=15 if may_delete => Box::pin(self.delete(side)).await,
+            0..=2 => Box::pin(self.ban(side)).await,
+            3..=6 => Box::pin(self.rehash(side)).await,
+            7..=9 => Box::pin(self.change_password(side, kept)).await,
+            10 => Box::pin(self.revoke_and_add(side, kept)).await,
+            11 => Box::pin(self.end_sessions(side)).await,
+            12 | 13 => Box::pin(self.link_and_unlink(side)).await,
+            14 if self.pair.may_end_realm && self.dice.percent(30) => Box::pin(self.end_realm()).await,
+            _ => Box::pin(self.lift_restrictions(side)).await,
+        }
+    }
+
+    /// Each ban has its own code, so it is always a new restriction. Most are lifted at once, or
+    /// few logins would succeed.
+    async fn ban(&mut self, side: Side) -> Option<()> {
+        let request = v1::AddRestrictionRequest {
+            name: self.name(side),
+            code: format!("{}{}", ban_prefix(side), self.dice.below(1 << 40)),
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        let invoked = trace::now();
+        let answer = self.client.add_restriction(request, &self.options).await;
+        self.note_ending(side, invoked, "ban", &answer)?;
+        self.sessions.check(&self.pair.account(side)).await;
+        if self.dice.percent(80) {
+            Box::pin(self.lift_restrictions(side)).await?;
+        }
+        Some(())
+    }
+
+    /// Lifts bans and lockouts, unless the judge of logins expects the pair's restrictions to stay.
+    async fn lift_restrictions(&mut self, side: Side) -> Option<()> {
+        (!self.pair.is_restricted.load(Ordering::Relaxed)).then_some(())?;
+        let request = v1::GetAccountRequest {
+            name: self.name(side),
+            ..Default::default()
+        };
+        let found = self.client.get_account(request, &self.options).await.ok()?;
+        for restriction in found.account?.restrictions {
+            let request = v1::RemoveRestrictionRequest {
+                name: self.name(side),
+                code: restriction.code,
+                request_id: self.request_id(),
+                ..Default::default()
+            };
+            self.client
+                .remove_restriction(request, &self.options)
+                .await
+                .ok()?;
+        }
+        Some(())
+    }
+
+    async fn rehash(&mut self, side: Side) -> Option<()> {
+        let password = self.read_password(side).await?;
+        let request = v1::ReplaceCredentialRequest {
+            etag: password.etag,
+            same_password: true,
+            ..self.new_password_for(side, password.credential_id)
+        };
+        self.client
+            .replace_credential(request, &self.options)
+            .await
+            .ok()
+            .map(drop)
+    }
+
+    async fn end_sessions(&mut self, side: Side) -> Option<()> {
+        let request = v1::EndSessionsRequest {
+            name: self.name(side),
+            request_id: self.request_id(),
+            context: None,
+        };
+        let invoked = trace::now();
+        let answer = self.client.end_sessions(request, &self.options).await;
+        self.note_ending(side, invoked, "EndSessions", &answer)
+    }
+
+    async fn end_realm(&mut self) -> Option<()> {
+        let request = v1::EndRealmSessionsRequest {
+            name: REALM.into(),
+            confirm: REALM.trim_start_matches("realms/").into(),
+            context: None,
+        };
+        let invoked = trace::now();
+        let answer = self.client.end_realm_sessions(request, &self.options).await;
+        self.sessions
+            .note_ending("", invoked, "EndRealmSessions", Ends::All, &answer);
+        answer.ok().map(drop)
+    }
+
+    /// An external identifier ends sessions only when it leaves.
+    async fn link_and_unlink(&mut self, side: Side) -> Option<()> {
+        let (kind, value) = (v1::IdentifierKind::External.into(), self.request_id());
+        let added = Change::Add(v1::Identifier {
+            kind,
+            issuer: ISSUER.into(),
+            value: value.clone(),
+            ..Default::default()
+        });
+        self.change_identifier(side, added).await.ok()?;
+        self.sessions.check(&self.pair.account(side)).await;
+        let removed = Change::Remove(v1::IdentifierReference {
+            kind,
+            issuer: ISSUER.into(),
+            value,
+            login_only: false,
+        });
+        let invoked = trace::now();
+        let answer = self.change_identifier(side, removed).await;
+        self.note_ending(side, invoked, "unlinked identifier", &answer)
+    }
+
+    async fn change_identifier(&mut self, side: Side, change: Change) -> Result<(), ClientError> {
+        let request = v1::ChangeIdentifiersRequest {
+            name: self.name(side),
+            changes: vec![v1::IdentifierChange { change: Some(change) }],
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        self.client
+            .change_identifiers(request, &self.options)
+            .await
+            .map(drop)
+    }
+
+    /// Purges the account, or deletes it and takes that back.
+    async fn delete(&mut self, side: Side) -> Option<()> {
+        let (invoked, name, request_id) = (trace::now(), self.name(side), self.request_id());
+        if self.dice.percent(30) {
+            let request = v1::PurgeAccountRequest {
+                name,
+                request_id,
+                context: Some(v1::RequestContext {
+                    reason: "asked for".into(),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let answer = self.client.purge_account(request, &self.options).await;
+            return self.note_ending(side, invoked, "purge", &answer);
+        }
+        let request = v1::DeleteAccountRequest {
+            name: name.clone(),
+            request_id,
+            ..Default::default()
+        };
+        let answer = self.client.delete_account(request, &self.options).await;
+        self.note_ending(side, invoked, "deletion", &answer)?;
+        self.sessions.check(&self.pair.account(side)).await;
+        let request = v1::UndeleteAccountRequest {
+            name,
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        self.client
+            .undelete_account(request, &self.options)
+            .await
+            .ok()
+            .map(drop)
+    }
+
+    /// A merge ends the survivor's sessions only if it brings a ban. `restrictions` are those that
+    /// the survivor had right after it, if the answer shows them.
+    pub(super) fn note_survivor(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
+        let has = |is_chosen: &dyn Fn(&str) -> bool| {
+            restrictions.map(|all| all.iter().any(|one| is_chosen(&one.code)))
+        };
+        // Its own bans may have come back, since an undo gives them to both accounts.
+        if has(&|code| code != LOCKOUT) != Some(false) {
+            let is_certain = has(&|code| code.starts_with(&ban_prefix(1))) == Some(true);
+            self.note_success(0, invoked, "merge with a ban", is_certain);
+        }
+    }
+
+    /// Records a call that has succeeded, and has certainly or perhaps ended the sessions.
+    pub(super) fn note_success(&self, side: Side, invoked: u64, cause: &str, is_certain: bool) {
+        let ended = SessionFact::Ended {
+            cause: cause.into(),
+            ends: Ends::All,
+            is_certain,
+        };
+        self.sessions.note(&self.pair.account(side), invoked, ended);
+    }
+
+    /// Records a call that ends all sessions of an account. `None`: it has failed.
+    pub(super) fn note_ending<T>(
+        &self,
+        side: Side,
+        invoked: u64,
+        cause: &str,
+        answer: &Result<T, ClientError>,
+    ) -> Option<()> {
+        let id = self.pair.account(side);
+        self.sessions.note_ending(&id, invoked, cause, Ends::All, answer);
+        answer.is_ok().then_some(())
+    }
+}

@@ -1,0 +1,353 @@
+//! A service that begins, checks, extends, rotates and ends the sessions of any account.
+//!
+//! It uses outdated stamps and ended sessions as readily as valid ones. Other clients change the
+//! same accounts meanwhile, and record what they end: `logins` in most runs, and the people of a
+//! long life. `judges::sessions` checks the answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_client::v1::item_write::Change;
+use holdfast_client::{CallOptions, Client, ClientError, Outcome, v1};
+use parking_lot::Mutex;
+
+use super::Recorder;
+use super::convert::duration;
+use super::dice::Dice;
+use super::request::{REALM, request_id};
+use crate::cluster::Cluster;
+use crate::history::{Ends, SessionEvent, SessionFact, Ticket};
+use crate::trace;
+
+/// The collection whose items the store ends.
+pub(crate) const COLLECTION: &str = "web_sessions";
+/// Longer than a run and any leap of its clocks.
+const LIFETIME_MS: u64 = 1_000 * 86_400_000;
+/// Clients use one of this many newest stamps and sessions of an account.
+const RECENT: usize = 3;
+/// The number of newest sessions that are read again after a restore, and at the end of a run.
+const READ_AGAIN: usize = 100;
+/// The refusals which say that a session has ended.
+const ABSENT: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
+
+/// The rules of [`COLLECTION`].
+pub(crate) fn rules() -> v1::Collection {
+    v1::Collection {
+        sessions: Some(true),
+        default_ttl: Some(duration(LIFETIME_MS)),
+        ..Default::default()
+    }
+}
+
+/// Reads the newest sessions once more, so that the judge sees what the run has left of them.
+pub async fn read_sessions(cluster: &Cluster, recorder: &Recorder) {
+    let service = Service {
+        client: cluster.operators_client(),
+        options: CallOptions::deadline(Duration::from_secs(30)),
+        recorder: recorder.clone(),
+        realm: REALM,
+        dice: Dice::new(0, 0),
+        known: Known::default(),
+    };
+    let machine = cluster.operators_machine();
+    if let Err(error) = machine.spawn(async move { service.read_again().await }).await {
+        recorder.violation(format!("the last reads of sessions ended unexpectedly: {error}"));
+    }
+}
+
+/// What services have received for each account, oldest first.
+pub(crate) type Known = Arc<Mutex<BTreeMap<String, Received>>>;
+
+/// The stamps of an account, and the keys of its sessions.
+#[derive(Default)]
+pub(crate) struct Received {
+    stamps: Vec<String>,
+    keys: Vec<String>,
+}
+
+/// One client of the service.
+pub(crate) struct Service {
+    pub(crate) client: Client,
+    pub(crate) options: CallOptions,
+    pub(crate) recorder: Recorder,
+    pub(crate) realm: &'static str,
+    pub(crate) dice: Dice,
+    pub(crate) known: Known,
+}
+
+impl Service {
+    /// Does one thing with the sessions of an account. `Some`: it has created one with a stamp.
+    pub(crate) async fn step(&mut self, id: &str) -> Option<String> {
+        let choice = self.dice.below(18);
+        let Some(key) = self.recent_session(id).filter(|_| choice >= 6) else {
+            return Box::pin(self.log_in(id)).await;
+        };
+        match choice {
+            ..=9 => Box::pin(self.look_up(id, &key)).await.map(drop),
+            10 | 11 => Box::pin(self.extend(id, key)).await,
+            12 | 13 => Box::pin(self.put_without_stamp(id, key)).await,
+            14 | 15 => Box::pin(self.rotate(id, key)).await,
+            _ => Box::pin(self.log_out(id, key)).await,
+        };
+        None
+    }
+
+    /// Reads one of the account's sessions, or its stamp.
+    pub(super) async fn check(&mut self, id: &str) {
+        match self.recent_session(id) {
+            Some(key) if self.dice.percent(70) => drop(Box::pin(self.look_up(id, &key)).await),
+            _ => drop(Box::pin(self.read_stamp(id)).await),
+        }
+    }
+
+    /// Looks up the newest sessions of all accounts.
+    pub(crate) async fn read_again(&self) {
+        let events = self.recorder.sessions(|events| events.clone());
+        let sessions = events.into_iter().rev().filter_map(|event| match event.fact {
+            SessionFact::Created {
+                session: Ticket::Session(key),
+                ..
+            } => Some((event.account, key)),
+            _ => None,
+        });
+        for (id, key) in sessions.take(READ_AGAIN).collect::<Vec<_>>() {
+            Box::pin(self.look_up(&id, &key)).await;
+        }
+    }
+
+    /// The key of a session that the account has had lately.
+    pub(super) fn recent_session(&mut self, id: &str) -> Option<String> {
+        pick_recent(&mut self.dice, &self.known.lock().get(id)?.keys)
+    }
+
+    /// Creates a session, often with a stamp that was read earlier. Returns its key.
+    async fn log_in(&mut self, id: &str) -> Option<String> {
+        let stamp = match self.dice.percent(65) {
+            true => self.read_stamp(id).await?,
+            false => pick_recent(&mut self.dice, &self.known.lock().get(id)?.stamps)?,
+        };
+        let (invoked, key) = (trace::now(), self.request_id());
+        let answer = match self.dice.below(3) {
+            0 => self.complete_login(id, &key, &stamp).await,
+            1 => self.put(id, &key, &stamp).await,
+            _ => self.transact(id, vec![put(&key, &stamp)]).await,
+        };
+        let stamp = Ticket::Stamp(stamp);
+        self.note_use(id, invoked, &stamp, &answer, &["SESSION_STAMP_OUTDATED"]);
+        answer.ok()?;
+        self.note_creation(id, invoked, key.clone(), stamp);
+        Some(key)
+    }
+
+    async fn read_stamp(&self, id: &str) -> Option<String> {
+        let request = v1::GetLoginRecordRequest {
+            name: self.name(id),
+            ..Default::default()
+        };
+        let newest = |known: &BTreeMap<String, Received>| known.get(id)?.stamps.last().cloned();
+        let (invoked, before) = (trace::now(), newest(&self.known.lock()));
+        let record = self.client.get_login_record(request, &self.options).await.ok()?;
+        let stamp = Some(record.session_stamp).filter(|stamp| !stamp.is_empty())?;
+        self.note(id, invoked, SessionFact::Valid(Ticket::Stamp(stamp.clone())));
+        if let Some(before) = before.filter(|before| *before != stamp) {
+            self.note(id, invoked, SessionFact::Invalid(Ticket::Stamp(before)));
+        }
+        let mut known = self.known.lock();
+        if newest(&known).as_ref() != Some(&stamp) {
+            known.entry(id.into()).or_default().stamps.push(stamp.clone());
+        }
+        Some(stamp)
+    }
+
+    /// `Some`: the session was found.
+    pub(super) async fn look_up(&self, id: &str, key: &str) -> Option<()> {
+        let request = v1::LookupItemRequest {
+            parent: self.realm.into(),
+            collection: COLLECTION.into(),
+            key: key.into(),
+            ..Default::default()
+        };
+        let invoked = trace::now();
+        let answer = self.client.lookup_item(request, &self.options).await;
+        self.note_use(id, invoked, &Ticket::Session(key.into()), &answer, &ABSENT);
+        answer.ok().map(drop)
+    }
+
+    /// Half of the extensions name only the key.
+    async fn extend(&mut self, id: &str, key: String) -> Option<()> {
+        let account = if self.dice.percent(50) { id } else { "-" };
+        let request = v1::UpdateItemRequest {
+            name: self.item(account, &key),
+            ttl: Some(duration(LIFETIME_MS)),
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        let invoked = trace::now();
+        let answer = self.client.update_item(request, &self.options).await;
+        self.note_use(id, invoked, &Ticket::Session(key), &answer, &ABSENT);
+        answer.ok().map(drop)
+    }
+
+    async fn put_without_stamp(&mut self, id: &str, key: String) -> Option<()> {
+        let invoked = trace::now();
+        let answer = self.put(id, &key, "").await;
+        self.note_use(id, invoked, &Ticket::Session(key), &answer, &ABSENT);
+        answer.ok()
+    }
+
+    async fn rotate(&mut self, id: &str, old: String) -> Option<()> {
+        let removal = v1::ItemWrite {
+            change: self
+                .dice
+                .pick(&[Change::Take(true), Change::Delete(true)])
+                .cloned(),
+            ..put(&old, "")
+        };
+        let (invoked, key, old) = (trace::now(), self.request_id(), Ticket::Session(old));
+        let answer = self.transact(id, vec![removal, put(&key, "")]).await;
+        self.note_use(id, invoked, &old, &answer, &ABSENT);
+        self.note_ending(id, invoked, "rotation", Ends::Only(old.clone()), &answer);
+        answer.ok().map(|()| self.note_creation(id, invoked, key, old))
+    }
+
+    async fn log_out(&mut self, id: &str, key: String) -> Option<()> {
+        let request = v1::DeleteItemRequest {
+            name: self.item(id, &key),
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        let (invoked, session) = (trace::now(), Ticket::Session(key));
+        let answer = self.client.delete_item(request, &self.options).await;
+        self.note_use(id, invoked, &session, &answer, &ABSENT);
+        self.note_ending(id, invoked, "logout", Ends::Only(session), &answer);
+        answer.ok().map(drop)
+    }
+
+    async fn complete_login(&mut self, id: &str, key: &str, stamp: &str) -> Result<(), ClientError> {
+        let request = v1::CompleteLoginRequest {
+            name: self.name(id),
+            result: v1::LoginResult::Success.into(),
+            method: "email_link".into(),
+            session: Some(v1::LoginSession {
+                collection: COLLECTION.into(),
+                key: key.into(),
+                value: Some(v1::login_session::Value::Json("1".into())),
+                session_stamp: stamp.into(),
+                ..Default::default()
+            }),
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        self.client.complete_login(request, &self.options).await.map(drop)
+    }
+
+    async fn put(&mut self, id: &str, key: &str, stamp: &str) -> Result<(), ClientError> {
+        let request = v1::PutItemRequest {
+            name: self.item(id, key),
+            value: Some(v1::put_item_request::Value::Json("1".into())),
+            session_stamp: stamp.into(),
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        self.client.put_item(request, &self.options).await.map(drop)
+    }
+
+    async fn transact(&mut self, id: &str, writes: Vec<v1::ItemWrite>) -> Result<(), ClientError> {
+        let request = v1::TransactRequest {
+            name: self.name(id),
+            writes,
+            request_id: self.request_id(),
+            ..Default::default()
+        };
+        self.client.transact(request, &self.options).await.map(drop)
+    }
+
+    /// Records a call that ends sessions if it succeeds. An empty `id` stands for the realm.
+    pub(super) fn note_ending<T>(
+        &self,
+        id: &str,
+        invoked: u64,
+        cause: &str,
+        ends: Ends,
+        answer: &Result<T, ClientError>,
+    ) {
+        let returned = match answer {
+            Ok(_) => trace::now(),
+            Err(error) if error.outcome == Outcome::NotApplied => return,
+            Err(_) => u64::MAX,
+        };
+        self.recorder.session(SessionEvent {
+            invoked,
+            returned,
+            account: id.into(),
+            fact: SessionFact::Ended {
+                cause: cause.into(),
+                ends,
+                is_certain: answer.is_ok(),
+            },
+        });
+    }
+
+    /// Records a call that needs a ticket. The `refusals` say that the ticket has ended.
+    fn note_use<T>(
+        &self,
+        id: &str,
+        invoked: u64,
+        ticket: &Ticket,
+        answer: &Result<T, ClientError>,
+        refusals: &[&str],
+    ) {
+        match answer {
+            Ok(_) => self.note(id, invoked, SessionFact::Valid(ticket.clone())),
+            Err(error) if refusals.contains(&error.reason.as_str()) => {
+                self.note(id, invoked, SessionFact::Invalid(ticket.clone()));
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn note_creation(&self, id: &str, invoked: u64, key: String, from: Ticket) {
+        let session = Ticket::Session(key.clone());
+        self.note(id, invoked, SessionFact::Created { session, from });
+        self.known.lock().entry(id.into()).or_default().keys.push(key);
+    }
+
+    /// Records what the answer to a call has just said.
+    pub(crate) fn note(&self, id: &str, invoked: u64, fact: SessionFact) {
+        self.recorder.session(SessionEvent {
+            invoked,
+            returned: trace::now(),
+            account: id.into(),
+            fact,
+        });
+    }
+
+    fn name(&self, id: &str) -> String {
+        format!("{}/accounts/{id}", self.realm)
+    }
+
+    fn item(&self, id: &str, key: &str) -> String {
+        format!("{}/collections/{COLLECTION}/items/{key}", self.name(id))
+    }
+
+    fn request_id(&mut self) -> String {
+        request_id(&mut self.dice, 0).to_string()
+    }
+}
+
+/// Prefers the newest, which is the most likely to be valid.
+fn pick_recent(dice: &mut Dice, all: &[String]) -> Option<String> {
+    let count = if dice.percent(50) { 1 } else { RECENT };
+    dice.pick(&all[all.len().saturating_sub(count)..]).cloned()
+}
+
+fn put(key: &str, stamp: &str) -> v1::ItemWrite {
+    v1::ItemWrite {
+        collection: COLLECTION.into(),
+        key: key.into(),
+        change: Some(Change::Json("1".into())),
+        session_stamp: stamp.into(),
+        ..Default::default()
+    }
+}
