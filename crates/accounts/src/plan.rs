@@ -73,7 +73,7 @@ pub struct Plan {
 /// An effect that only some callers may have.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
-    /// An account gets a secret or a code with which a person can log in to it.
+    /// An account gets a secret, a code or a session with which a person can log in to it.
     LetIn,
     /// The legal holds of an account change.
     Hold,

@@ -278,7 +278,7 @@ mod tests {
             merge: None,
             create_time: Millis(7),
             update_time: Millis(9),
-            sessions_ended_revision: 0,
+            sessions_ended_ms: 0,
         }
     }
 

@@ -72,7 +72,7 @@ impl World {
             merge: None,
             create_time: NOW,
             update_time: NOW,
-            sessions_ended_revision: 0,
+            sessions_ended_ms: 0,
         };
         let claim = Claim {
             owner: id.clone(),

@@ -9,10 +9,12 @@ use holdfast_wire::v1::change_service_client::ChangeServiceClient;
 use holdfast_wire::v1::credential_service_client::CredentialServiceClient;
 use holdfast_wire::v1::identifier_service_client::IdentifierServiceClient;
 use holdfast_wire::v1::lifecycle_service_client::LifecycleServiceClient;
+use serde_json::json;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::common::imports::import_all;
+use crate::common::json::Api;
 use crate::common::secured::{Authority, PEER, Secured};
 use crate::common::{code_for_a_password, create, eventually, reason, request_id};
 
@@ -304,4 +306,39 @@ async fn a_proof_for_one_mailbox_does_not_verify_another() {
             .await,
         "VERIFICATION_CODE_EXPIRED"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_application_extends_and_ends_sessions_but_swaps_no_key_for_its_own() {
+    let world = World::new().await;
+    let admin = world.secured.cluster.configs[&1].listen_admin();
+    let [operator, login, application] = ["operator", "login", "application"].map(|caller| Api {
+        client: world.of(caller),
+        admin: world
+            .authority
+            .channel(admin, Some(&world.authority.sign(&[caller]))),
+    });
+    let sessions = json!({ "web": { "sessions": true, "defaultTtl": "600s" } });
+    operator.set_rule("realms/default", "collections", sessions).await;
+    let (ann, item) = (name("ann"), |key| {
+        format!("{}/collections/web/items/{key}", name("ann"))
+    });
+    let stamp = login.ok("GetLoginRecord", json!({ "name": ann })).await["sessionStamp"].take();
+    let put = json!({ "name": item("a"), "json": "1", "sessionStamp": stamp });
+    let writes = json!([{ "collection": "web", "key": "a", "take": true }, { "collection": "web", "key": "b", "json": "1" }]);
+    for (verb, request) in [
+        ("PutItem", put),
+        ("Transact", json!({ "name": ann, "writes": writes })),
+    ] {
+        assert_eq!(application.fails(verb, request.clone()).await, "ROLE_MISSING");
+        login.ok(verb, request).await;
+    }
+    application
+        .ok(
+            "UpdateItem",
+            json!({ "name": item("b"), "json": "2", "ttl": "60s" }),
+        )
+        .await;
+    application.ok("DeleteItem", json!({ "name": item("b") })).await;
+    application.ok("EndSessions", json!({ "name": ann })).await;
 }

@@ -37,9 +37,9 @@ pub struct Account {
     /// Set while the account is merged into another one. Meanwhile, the record has no other data
     /// than the id, the revision and the times.
     pub merge: Option<Merge>,
-    /// The revision that has last ended its sessions. 0: none. No caller sees it.
+    /// When its sessions last ended. It rises with each end. 0: never. No caller sees it.
     #[serde(default)]
-    pub sessions_ended_revision: u64,
+    pub sessions_ended_ms: u64,
     /// When it was created.
     pub create_time: Millis,
     /// When it last changed.
@@ -91,7 +91,7 @@ impl Account {
             legal_holds: Vec::new(),
             deletion: None,
             merge: None,
-            sessions_ended_revision: 0,
+            sessions_ended_ms: 0,
             create_time,
             update_time,
         }

@@ -18,7 +18,7 @@ impl SessionStamp {
         blake3::Hasher::new_keyed(&realm.slot_key)
             .update(b"session-stamp")
             .update(&realm.session_seed)
-            .update(&account.sessions_ended_revision.to_be_bytes())
+            .update(&account.sessions_ended_ms.to_be_bytes())
             .update(account.id.as_str().as_bytes())
             .finalize_xof()
             .fill(&mut stamp);

@@ -155,7 +155,7 @@ fn account() -> impl Strategy<Value = Account> {
                     merge: merge.filter(|_| deletion.is_none()),
                     create_time: times.0,
                     update_time: times.1,
-                    sessions_ended_revision: 0,
+                    sessions_ended_ms: 0,
                 }
             },
         )

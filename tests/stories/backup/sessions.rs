@@ -97,6 +97,7 @@ async fn a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password() {
     sessions(&old).end(&tokens[2]).await.unwrap();
     sessions(&old).end_everywhere("dee").await.unwrap();
     assert_eq!(valid(&old, &tokens).await, ["ann"]);
+    let lost_stamp = record(&old, "dee").await.session_stamp;
     assert!(sessions(&old).extend(&tokens[0], hour).await.unwrap());
     assert!(!sessions(&old).extend(&tokens[3], hour).await.unwrap());
     assert!(old.terminate(1, Duration::from_secs(30)).success());
@@ -113,8 +114,9 @@ async fn a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password() {
         site.fates(&new, &["ann", "bob"]).await,
         ["active", "suspended credentials_outdated -"]
     );
-    site.ok(&new, "account end-sessions cy").await;
-    assert_eq!(valid(&new, &tokens).await, ["ann", "dee"]);
+    site.ok(&new, "account end-sessions dee").await;
+    assert_eq!(valid(&new, &tokens).await, ["ann", "cy"]);
+    assert_ne!(record(&new, "dee").await.session_stamp, lost_stamp);
     site.ok(&new, "realm end-sessions default --confirm default")
         .await;
     assert!(valid(&new, &tokens).await.is_empty());

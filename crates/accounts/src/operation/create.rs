@@ -79,6 +79,6 @@ pub(super) fn record_of<V: View>(
         merge: None,
         create_time: now,
         update_time: now,
-        sessions_ended_revision: 0,
+        sessions_ended_ms: 0,
     }
 }

@@ -222,7 +222,7 @@ fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
     (after.revision, after.create_time, after.update_time) =
         (found.revision, found.create_time, found.update_time);
     after.legal_holds.clone_from(&found.legal_holds);
-    after.sessions_ended_revision = found.sessions_ended_revision;
+    after.sessions_ended_ms = found.sessions_ended_ms;
     for one in &mut after.identifiers {
         let claim = one.canonical.claim_bytes();
         let Some(old) = found

@@ -29,7 +29,7 @@ pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &Cred
     }
 }
 
-/// Sets [`Account::sessions_ended_revision`]. Nothing else does, so no operation that rebuilds an
+/// Sets [`Account::sessions_ended_ms`]. Nothing else does, so no operation that rebuilds an
 /// account can bring back an earlier value.
 pub(super) fn settle<V: View>(
     draft: &Draft<'_, V>,
@@ -37,13 +37,14 @@ pub(super) fn settle<V: View>(
     before: Option<&Account>,
     after: &mut Account,
 ) {
-    after.sessions_ended_revision = match before {
+    after.sessions_ended_ms = match before {
         None => 0,
         Some(before) if draft.has(Feature::Sessions) && ends(draft, kind, before, after) => {
             reached!("sessions.ended");
-            after.revision
+            // A count would come again after a restore that keeps sessions, and revive its stamp.
+            draft.ctx.now.0.max(before.sessions_ended_ms + 1)
         }
-        Some(before) => before.sessions_ended_revision,
+        Some(before) => before.sessions_ended_ms,
     };
 }
 

@@ -153,6 +153,6 @@ fn account_with(id: AccountId, identifier: &CanonicalIdentifier) -> Account {
         merge: None,
         create_time: Millis(0),
         update_time: Millis(0),
-        sessions_ended_revision: 0,
+        sessions_ended_ms: 0,
     }
 }

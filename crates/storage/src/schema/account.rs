@@ -98,7 +98,7 @@ pub(super) fn encode_with(account: &Account, creation: Option<proto::Creation>) 
             .collect(),
         deletion: account.deletion.map(deletion_to_proto),
         merge: account.merge.as_ref().map(merge::merge_to_proto),
-        sessions_ended_revision: account.sessions_ended_revision,
+        sessions_ended_ms: account.sessions_ended_ms,
         body: bytes(&body),
         creation,
     })
@@ -171,7 +171,7 @@ fn decode_body(id: AccountId, header: proto::Account, detail: Detail) -> Result<
             .collect(),
         deletion: header.deletion.map(deletion_from_proto),
         merge: header.merge.map(merge::merge_from_proto).transpose()?,
-        sessions_ended_revision: header.sessions_ended_revision,
+        sessions_ended_ms: header.sessions_ended_ms,
         create_time: Millis(header.create_time_ms),
         update_time: Millis(header.update_time_ms),
     })
@@ -437,7 +437,7 @@ mod tests {
             merge: None,
             create_time: Millis(9),
             update_time: Millis(10),
-            sessions_ended_revision: 0,
+            sessions_ended_ms: 0,
         };
         assert_eq!(hex(&key(&realm, &account.id)), "0000be5a00000007616e6e");
         assert_eq!(

@@ -69,7 +69,7 @@ pub(super) fn plain_account(id: &str) -> Account {
         merge: None,
         create_time: Millis(1),
         update_time: Millis(1),
-        sessions_ended_revision: 0,
+        sessions_ended_ms: 0,
     }
 }
 
@@ -206,7 +206,7 @@ pub(super) fn account() -> impl Strategy<Value = Account> {
             merge,
             create_time,
             update_time,
-            sessions_ended_revision: 0,
+            sessions_ended_ms: 0,
         },
     )
 }

@@ -257,7 +257,7 @@ mod tests {
         let stored = Bytes::from_static(b"\x08\x05\x50\x04");
         let account = account::decode(AccountId::new("ann").unwrap(), stored.clone()).unwrap();
         assert_eq!(
-            (account.sessions_ended_revision, account::encode(&account)),
+            (account.sessions_ended_ms, account::encode(&account)),
             (4, stored)
         );
         let stamp = SessionStamp::of(&realm, &account);

@@ -93,9 +93,10 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
         revision: before.value.revision + 1,
         ..before.value.clone()
     };
-    if deletion.is_some() && before.value.deletion.is_none() {
+    if let (None, Some(deletion)) = (before.value.deletion, deletion) {
         // Its undoing must bring back no session.
-        let next = blake3::derive_key("holdfast 2027 next session seed", &after.session_seed);
+        let material = [&after.session_seed[..], &deletion.request_time.0.to_be_bytes()].concat();
+        let next = blake3::derive_key("holdfast 2027 next session seed", &material);
         after.session_seed.copy_from_slice(&next[..16]);
     }
     let mutation = change(before, &after);

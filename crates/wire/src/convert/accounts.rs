@@ -205,7 +205,7 @@ fn read(check: &mut Check, message: v1::Account) -> Option<(RealmId, Account)> {
         merge,
         create_time: create_time?,
         update_time: update_time?,
-        sessions_ended_revision: 0,
+        sessions_ended_ms: 0,
     };
     if state(account.state()) != said_state {
         check.wrong("state", "does not match the restrictions and the deletion");

@@ -4,7 +4,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_types::{AccountId, AccountState, ItemObstacle, Refusal, SessionStamp};
 
 use crate::draft::{Draft, Stop};
-use crate::{Expiry, ItemAction, ItemKey, ItemStep, View};
+use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, View};
 
 /// The live sessions that a transaction has removed so far, by account and collection. Each lets it
 /// make one without a stamp.
@@ -41,6 +41,11 @@ pub(super) fn admit<V: View>(
     if expiry == Expiry::Never {
         return refuse(ItemObstacle::LifetimeMissing);
     }
+    let is_new = draft.item(key)?.is_none();
+    if is_new {
+        // Whoever chooses the key has a token for it, also in a rotation.
+        draft.need(Right::LetIn);
+    }
     if let Some(stamp) = stamp {
         let account = draft.open_items(&key.account)?.ok_or(Refusal::AccountNotFound)?;
         let state = account.state();
@@ -51,7 +56,7 @@ pub(super) fn admit<V: View>(
             reached!("sessions.stamp-outdated");
             return refuse(ItemObstacle::StampOutdated);
         }
-    } else if draft.item(key)?.is_none() && !planted!("unstamped-put-makes-a-session") {
+    } else if is_new && !planted!("unstamped-put-makes-a-session") {
         let Some(at) = removed.0.iter().position(|one| *one == group) else {
             return refuse(ItemObstacle::StampMissing);
         };

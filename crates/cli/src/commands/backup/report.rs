@@ -24,7 +24,7 @@ impl Told {
         let (sessions, about_sessions) = match report.has_kept_sessions {
             true => (
                 "kept",
-                "sessions go on, also those that were logged out after the restored moment",
+                "sessions go on, also those that were logged out or ended after the restored moment",
             ),
             false => ("ended", "the sessions in collections of sessions have ended"),
         };

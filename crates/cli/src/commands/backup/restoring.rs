@@ -81,8 +81,8 @@ pub(crate) struct Restoring {
     /// that has begun ends, and no rule for retention applies.
     #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
     pause_purges: Option<Duration>,
-    /// Let the sessions of the restored moment go on. People who were logged out since are then
-    /// logged in again.
+    /// Let the sessions of the restored moment go on, even those that were logged out or ended
+    /// since. Only a repeated ban or revocation ends them again.
     #[arg(long, requires = "reason")]
     keep_sessions: bool,
     /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.
