@@ -51,8 +51,8 @@ const (
 //
 // The items of a collection with `sessions` are absent once the sessions of their account have
 // ended. A write that creates one needs `session_stamp`, unless the same transaction deletes or
-// takes a session of that account and collection. Errors: SESSION_STAMP_MISSING,
-// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
+// takes a session of that account and collection. Either way, it needs the role LOGIN. Errors:
+// SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
 //
 // The items of a collection whose `owner` is the realm have no account. All calls name them with
 // `-` in its place, and so do their responses.
@@ -243,8 +243,8 @@ func (c *itemServiceClient) BatchTransact(ctx context.Context, in *BatchTransact
 //
 // The items of a collection with `sessions` are absent once the sessions of their account have
 // ended. A write that creates one needs `session_stamp`, unless the same transaction deletes or
-// takes a session of that account and collection. Errors: SESSION_STAMP_MISSING,
-// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
+// takes a session of that account and collection. Either way, it needs the role LOGIN. Errors:
+// SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
 //
 // The items of a collection whose `owner` is the realm have no account. All calls name them with
 // `-` in its place, and so do their responses.

@@ -64,8 +64,8 @@ impl Client {
 
 impl Sessions {
     /// Completes a successful login with a new session. `record` is what the login was checked
-    /// against. `login` has its method, the credentials that it has used, and in `session` the value
-    /// and perhaps a lifetime.
+    /// against. `login` has its method, the credentials that it has used, and in `session` the
+    /// value and perhaps a lifetime.
     ///
     /// # Errors
     /// Those of CompleteLogin. Do not let the person in then.
