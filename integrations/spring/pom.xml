@@ -104,12 +104,30 @@
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-oauth2-client</artifactId>
       <version>${boot.oldest}</version>
-      <scope>test</scope>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.security</groupId>
+      <artifactId>spring-security-test</artifactId>
+      <version>6.5.11</version>
+      <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>org.springframework.session</groupId>
       <artifactId>spring-session-jdbc</artifactId>
       <version>3.5.7</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.zaxxer</groupId>
+      <artifactId>HikariCP</artifactId>
+      <version>7.1.0</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.postgresql</groupId>
+      <artifactId>postgresql</artifactId>
+      <version>42.7.15</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -132,6 +150,12 @@
     <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-test</artifactId>
+      <version>${boot.oldest}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-test-autoconfigure</artifactId>
       <version>${boot.oldest}</version>
       <scope>test</scope>
     </dependency>
@@ -167,10 +191,43 @@
               </compilerArgs>
             </configuration>
           </execution>
+          <!-- The wiring of 0.4.0 and 0.5.0 is frozen. It comes last, so no other class can use it. -->
+          <execution>
+            <id>released</id>
+            <phase>compile</phase>
+            <goals>
+              <goal>compile</goal>
+            </goals>
+            <configuration>
+              <compileSourceRoots>${project.basedir}/src/released/java</compileSourceRoots>
+            </configuration>
+          </execution>
         </executions>
       </plugin>
       <plugin>
         <artifactId>maven-checkstyle-plugin</artifactId>
+        <executions>
+          <execution>
+            <id>no-reflection</id>
+            <goals>
+              <goal>check</goal>
+            </goals>
+            <configuration>
+              <sourceDirectories combine.self="override">
+                <directory>${project.basedir}/src/main</directory>
+              </sourceDirectories>
+              <cacheFile>${project.build.directory}/no-reflection-cache</cacheFile>
+              <checkstyleRules combine.self="override">
+                <module name="Checker">
+                  <module name="RegexpSingleline">
+                    <property name="format" value="java\.lang\.(reflect|invoke)|Reflection|Field(Accessor|Access)|PropertyAccessor|BeanWrapper|StackWalker|getStackTrace|get(Declared)?(Field|Method|Constructor)s?\(|[sS]etAccessible"/>
+                    <property name="message" value="Use the public interfaces of Spring. Only src/released may use reflection."/>
+                  </module>
+                </module>
+              </checkstyleRules>
+            </configuration>
+          </execution>
+        </executions>
         <configuration>
           <sourceDirectories combine.children="append">
             <directory>${sample}/src</directory>

@@ -159,6 +159,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             "LoginsTest",
             "ReleasedSessionsTest",
             "StarterTest",
+            "WaysTest",
             "BindingsTest",
         ],
         package: Some(

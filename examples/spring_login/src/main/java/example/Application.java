@@ -1,9 +1,12 @@
 package example;
 
+import dev.holdfast.Holdfast;
+import dev.holdfast.spring.HoldfastLogins;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.config.Customizer;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.authentication.AuthenticationFailureHandler;
@@ -17,7 +20,12 @@ public class Application {
   }
 
   @Bean
-  SecurityFilterChain security(HttpSecurity http) throws Exception {
+  HoldfastLogins logins(Holdfast client) {
+    return new HoldfastLogins(client);
+  }
+
+  @Bean
+  SecurityFilterChain security(HttpSecurity http, HoldfastLogins logins) throws Exception {
     String[] open = {
       "/login", "/sign-up", "/reset", "/password", "/error", "/style.css", "/actuator/health"
     };
@@ -25,7 +33,8 @@ public class Application {
         (request, response, why) ->
             response.sendRedirect(
                 why instanceof BadCredentialsException ? "login?error" : "login?unavailable");
-    return http.authorizeHttpRequests(
+    return http.with(logins.configurer(), Customizer.withDefaults())
+        .authorizeHttpRequests(
             paths -> paths.requestMatchers(open).permitAll().anyRequest().hasRole("USER"))
         .formLogin(form -> form.loginPage("/login").failureHandler(failed))
         .build();

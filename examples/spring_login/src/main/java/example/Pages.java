@@ -1,7 +1,7 @@
 package example;
 
 import dev.holdfast.HoldfastException;
-import dev.holdfast.spring.HoldfastSessionRepository;
+import dev.holdfast.spring.HoldfastLogins;
 import dev.holdfast.spring.HoldfastUser;
 import jakarta.servlet.http.HttpSession;
 import org.springframework.security.core.annotation.AuthenticationPrincipal;
@@ -19,11 +19,11 @@ class Pages {
   private static final int PASSWORD_LENGTH_MIN = 12;
 
   private final Registration registration;
-  private final HoldfastSessionRepository sessions;
+  private final HoldfastLogins logins;
 
-  Pages(Registration registration, HoldfastSessionRepository sessions) {
+  Pages(Registration registration, HoldfastLogins logins) {
     this.registration = registration;
-    this.sessions = sessions;
+    this.logins = logins;
   }
 
   @GetMapping("/")
@@ -94,7 +94,7 @@ class Pages {
 
   @PostMapping("/logout-everywhere")
   String logOutEverywhere(@AuthenticationPrincipal HoldfastUser user) {
-    sessions.logOutEverywhere(user.getUsername());
+    logins.logOutEverywhere(user.getUsername());
     return "redirect:/login?logout";
   }
 }

@@ -3,7 +3,6 @@ package example;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.passwords.Passwords;
-import dev.holdfast.spring.HoldfastSessionRepository;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.CodePurpose;
 import java.lang.System.Logger.Level;
@@ -14,12 +13,10 @@ import org.springframework.stereotype.Service;
 @Service
 class Registration {
   private final Holdfast holdfast;
-  private final HoldfastSessionRepository sessions;
   private final Outbox outbox;
 
-  Registration(Holdfast holdfast, HoldfastSessionRepository sessions, Outbox outbox) {
+  Registration(Holdfast holdfast, Outbox outbox) {
     this.holdfast = holdfast;
-    this.sessions = sessions;
     this.outbox = outbox;
   }
 
@@ -53,7 +50,7 @@ class Registration {
     }
   }
 
-  /** Returns false if the link is wrong, used or expired. */
+  /** Also ends the account's sessions. Returns false if the link is wrong, used or expired. */
   boolean setPassword(Link link, String password) {
     if (link.account() == null || link.code() == null) {
       return false;
@@ -69,7 +66,6 @@ class Registration {
         | IllegalArgumentException refused) {
       return false;
     }
-    sessions.logOutEverywhere(link.account());
     return true;
   }
 

@@ -270,7 +270,8 @@ public final class Holdfast implements AutoCloseable {
     return linearizable().inThisTrace();
   }
 
-  Holdfast linearizable() {
+  /** The same client without {@link #withStaleness} and {@link #atLeast}. */
+  public Holdfast linearizable() {
     return with(options.withConsistency(null));
   }
 

@@ -5,7 +5,6 @@ import io.grpc.Status.Code;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 
 /** What the starter has learnt during the HTTP request that this thread serves. */
@@ -15,9 +14,7 @@ final class CurrentRequest {
   /** The IDs of its sessions, by their keys. The cluster has only the keys. */
   final Map<String, String> sessionIds = new ConcurrentHashMap<>();
 
-  /** The grant of the cookie that has logged it in, until its session is saved. */
-  final AtomicReference<String> grantId = new AtomicReference<>();
-
+  private final Map<Class<?>, Object> parts = new ConcurrentHashMap<>();
   private volatile HoldfastException outage;
 
   /** Outside a request, nothing is remembered. */
@@ -30,6 +27,11 @@ final class CurrentRequest {
     return failure instanceof HoldfastException.Unavailable
         || failure instanceof HoldfastException.OutcomeUnknown
         || failure instanceof HoldfastException denied && denied.code() == Code.UNAUTHENTICATED;
+  }
+
+  /** The request's only object of this class. */
+  <T> T part(Class<T> type, Supplier<T> first) {
+    return type.cast(parts.computeIfAbsent(type, absent -> first.get()));
   }
 
   boolean hasMetOutage() {

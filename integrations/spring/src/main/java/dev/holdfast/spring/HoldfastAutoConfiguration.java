@@ -7,9 +7,8 @@ import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Lazy;
 
-/** The client as a bean, and what logins and sessions share. */
+/** The client as a bean. */
 @AutoConfiguration
 @EnableConfigurationProperties(HoldfastProperties.class)
 public class HoldfastAutoConfiguration {
@@ -23,20 +22,5 @@ public class HoldfastAutoConfiguration {
     tokens.ifAvailable(bean -> settings.tokenSupplier(bean::token));
     customizers.orderedStream().forEach(one -> one.customize(settings));
     return settings.connect();
-  }
-
-  @Bean
-  @Lazy
-  SessionOwners holdfastSessionOwners(
-      Holdfast holdfast,
-      HoldfastProperties properties,
-      ObjectProvider<PrincipalAccounts> own,
-      ObjectProvider<CheckedProviders> providers) {
-    CheckedProviders seen = providers.getIfAvailable();
-    return new SessionOwners(
-        holdfast,
-        properties.session(),
-        own.getIfAvailable(),
-        name -> seen != null && seen.isOnlyInMemory(name));
   }
 }

@@ -25,12 +25,11 @@ public class HoldfastMonitoringAutoConfiguration {
 
   /** The read needs a quorum, the realm and a role. The account need not exist. */
   private static Optional<String> trouble(
-      Holdfast holdfast, ObjectProvider<HoldfastSessionRepository> sessions) {
+      Holdfast holdfast, ObjectProvider<SessionHealth> sessions) {
     try {
       Holdfast client = holdfast.withTimeout(HEALTH_TIMEOUT);
       client.accounts().get("health-check");
-      return Optional.ofNullable(sessions.getIfAvailable())
-          .flatMap(all -> all.items().trouble(client));
+      return Optional.ofNullable(sessions.getIfAvailable()).flatMap(all -> all.trouble(client));
     } catch (HoldfastException failed) {
       return Optional.of(failed.getMessage());
     }
@@ -42,7 +41,7 @@ public class HoldfastMonitoringAutoConfiguration {
   static class Boot3Health {
     @Bean
     HealthIndicator holdfastHealthIndicator(
-        Holdfast holdfast, ObjectProvider<HoldfastSessionRepository> sessions) {
+        Holdfast holdfast, ObjectProvider<SessionHealth> sessions) {
       return () ->
           trouble(holdfast, sessions)
               .map(why -> Health.down().withDetail("error", why))
@@ -58,7 +57,7 @@ public class HoldfastMonitoringAutoConfiguration {
   static class Boot4Health {
     @Bean
     org.springframework.boot.health.contributor.HealthIndicator holdfastHealthIndicator(
-        Holdfast holdfast, ObjectProvider<HoldfastSessionRepository> sessions) {
+        Holdfast holdfast, ObjectProvider<SessionHealth> sessions) {
       return () -> {
         var health = org.springframework.boot.health.contributor.Health.up();
         trouble(holdfast, sessions).ifPresent(why -> health.down().withDetail("error", why));

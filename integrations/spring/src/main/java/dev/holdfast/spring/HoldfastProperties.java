@@ -106,16 +106,33 @@ public record HoldfastProperties(
    *     that the application's own checks lack or refuse.
    * @param shareUsers Whether every filter chain gets the application's only service, provider or
    *     manager bean. If this is not set, the start fails where that is in doubt.
+   * @param wiring The release whose wiring an application without a HoldfastLogins bean gets: 0.4.0
+   *     or 0.5.0. If this is not set, it is 0.5.0, with a warning where that may be wrong.
    */
   public record Security(
       @DefaultValue("true") boolean enabled,
       @DefaultValue("300ms") Duration failureTime,
       @DefaultValue("false") boolean ownPasswords,
       @DefaultValue("false") boolean otherAccounts,
-      Boolean shareUsers) {
+      Boolean shareUsers,
+      String wiring) {
     /** Spring binds the properties with this constructor. */
     @ConstructorBinding
-    public Security {}
+    public Security {
+      if (wiring != null && !List.of("0.4.0", "0.5.0").contains(wiring)) {
+        throw new IllegalArgumentException("holdfast.security.wiring must be 0.4.0 or 0.5.0");
+      }
+    }
+
+    /** Leaves {@code wiring} unset. */
+    public Security(
+        boolean enabled,
+        Duration failureTime,
+        boolean ownPasswords,
+        boolean otherAccounts,
+        Boolean shareUsers) {
+      this(enabled, failureTime, ownPasswords, otherAccounts, shareUsers, null);
+    }
 
     /** Leaves {@code ownPasswords} and {@code otherAccounts} off. */
     public Security(boolean enabled, Duration failureTime) {
@@ -127,7 +144,7 @@ public record HoldfastProperties(
    * HTTP sessions.
    *
    * @param enabled Whether sessions are kept in Holdfast.
-   * @param collection A collection with unique keys. Sessions without an account are in the realm's
+   * @param collection The collection for accounts. Sessions without an account are in the realm's
    *     collection whose name is this one and "_guests".
    * @param guestAccount The account that stands in until the realm's collection is declared.
    * @param surviveLockout Whether sessions go on while wrong passwords have locked the account.

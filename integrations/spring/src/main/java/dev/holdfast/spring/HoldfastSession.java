@@ -1,5 +1,6 @@
 package dev.holdfast.spring;
 
+import dev.holdfast.HoldfastException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.HashSet;
@@ -20,7 +21,16 @@ public final class HoldfastSession implements Session {
       Optional<String> principal) {}
 
   /** The longest life of an item. */
-  private static final Duration TTL_MAX = Duration.ofDays(3_650);
+  static final Duration TTL_MAX = Duration.ofDays(3_650);
+
+  /** The reasons that mean that another request has changed, moved or ended the session. */
+  private static final Set<String> OVERTAKEN = Set.of("ETAG_MISMATCH", "ITEM_NOT_FOUND");
+
+  /** An unchanged session is extended at most this often within its timeout. */
+  private static final int EXTENSIONS_MAX = 60;
+
+  /** A save loses a round only if another save of the same session has won it. */
+  private static final int ROUNDS_MAX = 100;
 
   private final MapSession values;
   private final Set<String> changed = new HashSet<>();
@@ -39,6 +49,16 @@ public final class HoldfastSession implements Session {
     return interval.isNegative() || interval.compareTo(TTL_MAX) > 0 ? TTL_MAX : interval;
   }
 
+  /** Zero means no timeout in the servlet's setting, and in a session of release 0.4.0. */
+  static Duration unlimitedIfZero(Duration interval) {
+    return interval.isZero() ? Duration.ofSeconds(-1) : interval;
+  }
+
+  /** Whether a save that has failed in this round is worth another, after {@link #catchUp}. */
+  static boolean mayBeSavedAfter(HoldfastException refused, int round) {
+    return OVERTAKEN.contains(refused.reason()) && round < ROUNDS_MAX;
+  }
+
   /** Null until the first save. */
   synchronized Stored stored() {
     return stored;
@@ -46,6 +66,11 @@ public final class HoldfastSession implements Session {
 
   synchronized boolean isChanged() {
     return hasNewInterval || hasNewRevision || !changed.isEmpty();
+  }
+
+  synchronized boolean needsExtension() {
+    Duration pause = SessionCollections.ttl(ttl(this), stored.owner()).dividedBy(EXTENSIONS_MAX);
+    return getLastAccessedTime().isAfter(stored.accessTime().plus(pause));
   }
 
   /** The next save must store the revision, before the checked changes leave the history. */
@@ -64,8 +89,29 @@ public final class HoldfastSession implements Session {
     values.setId(id);
   }
 
+  /**
+   * Prepares another save after a conflict. Returns false if the session has ended.
+   *
+   * @param newer what is stored under the old key now, or null
+   */
+  synchronized boolean catchUp(HoldfastSession newer) {
+    if (newer != null) {
+      rebase(newer);
+      return true;
+    }
+    boolean isNewLogin =
+        stored.principal().isEmpty()
+            && SessionLogins.nameOf(this).isPresent()
+            && !stored.key().equals(SessionKeys.of(getId()));
+    if (isNewLogin) {
+      // A double click logs in twice, and the browser keeps the later cookie.
+      saved(null);
+    }
+    return isNewLogin;
+  }
+
   /** Takes over what another request has saved, except for what this one has changed. */
-  synchronized void rebase(HoldfastSession newer) {
+  private void rebase(HoldfastSession newer) {
     Set<String> names = new HashSet<>(values.getAttributeNames());
     names.addAll(newer.getAttributeNames());
     names.removeAll(changed);

@@ -84,7 +84,9 @@ final class SessionCodec {
                   + " beans.factory.support.DisposableBeanAdapter"
                   + " beans.factory.annotation.InitDestroyAnnotationBeanPostProcessor"
                   + " context.annotation.CommonAnnotationBeanPostProcessor"),
-          Map.entry("dev.holdfast.spring.", "HoldfastUser"));
+          Map.entry(
+              "dev.holdfast.spring.",
+              "HoldfastUser HoldfastOAuth2User HoldfastOidcUser PendingLogin"));
 
   /** The revision is that of the last check for undone merges, or 0. */
   record Decoded(MapSession values, long revision) {}

@@ -812,7 +812,10 @@ class OwnBeansTest extends WithNode {
   }
 
   private void revokePassword(String id) {
-    holdfast.credentials().revoke(id, HoldfastUser.passwordOf(holdfast, id).id());
+    holdfast
+        .credentials()
+        .revoke(
+            id, holdfast.logins().findById(id).flatMap(LoginRecord::password).orElseThrow().id());
   }
 
   private HoldfastSessionRepository sessions() {

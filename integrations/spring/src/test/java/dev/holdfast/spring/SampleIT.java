@@ -174,7 +174,7 @@ class SampleIT {
     cluster = new Cluster(processes, 3, Cluster.With.TLS);
     cluster.command("cert", "create-client", "shop.internal");
     cluster.command("access", "set", "ops.internal=operator", "shop.internal=login", "*=");
-    String declare = Processes.block(Path.of("../../docs/spring.md"), "sh", "collection set");
+    String declare = Processes.block(WithNode.PAGE, "sh", "collection set");
     for (String line : declare.split("(?<!\\\\)\n")) {
       cluster.command(line.replace("holdfast ", "").split("[\\s\\\\]+"));
     }

@@ -72,6 +72,7 @@ class StarterTest extends WithNode {
   @ParameterizedTest
   @CsvSource({
     "tls-certificate=x, holdfast.tls-certificate",
+    "security.wiring=0.4, must be 0.4.0 or 0.5.0",
     "timeout=0s, holdfast.timeout",
     "token-file=token, a token needs TLS",
     "endpoints=, no endpoints",
@@ -226,7 +227,7 @@ class StarterTest extends WithNode {
     var response = new MockHttpServletResponse();
     request.setParameter("remember-me", "on");
     new SpringSessionRememberMeServices().loginSuccess(request, response, null);
-    new HoldfastSessionAutoConfiguration.WithoutBootsModule()
+    new SessionFilters.WithoutBootsModule()
         .holdfastCookieSerializer(new MockEnvironment())
         .writeCookieValue(new CookieSerializer.CookieValue(request, response, "id"));
     assertThat(response.getHeader("Set-Cookie")).contains("Max-Age");

@@ -3,9 +3,12 @@ package dev.holdfast.spring;
 import dev.holdfast.Holdfast;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.TestNode;
+import dev.holdfast.passwords.Passwords;
 import dev.holdfast.testing.Processes;
+import dev.holdfast.v1.CodePurpose;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -20,6 +23,7 @@ import org.springframework.security.authentication.UsernamePasswordAuthenticatio
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
+import org.springframework.security.web.context.HttpSessionSecurityContextRepository;
 
 /** Gives each test a realm with the collections of sessions, and with Ada and her password. */
 @ExtendWith(HoldfastExtension.class)
@@ -30,6 +34,9 @@ abstract class WithNode {
   static final String BCRYPT = "{bcrypt}" + new BCryptPasswordEncoder(4).encode(PASSWORD);
 
   static final String GUESTS = "collection set sessions_guests --owner realm --ttl-max 30d";
+
+  static final String CONTEXT = HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
+  static final Path PAGE = Path.of("../../docs/spring.md");
 
   @TempDir Path directory;
   Holdfast holdfast;
@@ -47,6 +54,33 @@ abstract class WithNode {
   void person(String id, String hash) {
     holdfast.accounts().create(id, draft -> draft.displayName(id).email(id + "@example.com"));
     holdfast.credentials().setPassword(id, hash);
+  }
+
+  /** Sets the usual password anew with a mailed code, which also verifies the address. */
+  void resetPassword(String id) {
+    var purpose = CodePurpose.CODE_PURPOSE_SET_PASSWORD;
+    String code = holdfast.codes().create(id, purpose, id + "@example.com").value().text();
+    holdfast.codes().redeem(id, purpose, code, Passwords.hash(PASSWORD));
+  }
+
+  /** The arguments of an application that uses this realm. */
+  List<String> arguments(List<String> more) {
+    List<String> all = new ArrayList<>(more);
+    all.add("--holdfast.endpoints=" + node.endpoint());
+    all.add("--holdfast.realm=" + realm());
+    all.add("--holdfast.timeout=1m");
+    all.add("--holdfast.security.failure-time=0s");
+    return all;
+  }
+
+  /** As {@link #arguments}, with the collections of the page under the name {@code logins}. */
+  List<String> withLogins(List<String> more) throws Exception {
+    for (String line : Processes.block(PAGE, "sh", "collection set").split("\n")) {
+      command(line.replace("holdfast collection set sessions", "collection set logins"));
+    }
+    List<String> all = arguments(more);
+    all.add("--holdfast.session.collection=logins");
+    return all;
   }
 
   String realm() {

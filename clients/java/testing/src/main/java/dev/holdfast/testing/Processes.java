@@ -106,6 +106,13 @@ public final class Processes implements AutoCloseable {
     throw new AssertionError(page + " has no " + language + " block with " + text);
   }
 
+  /** A server and the processes that it has started. */
+  public static List<ProcessHandle> family(Process server) {
+    List<ProcessHandle> all = new ArrayList<>(server.descendants().toList());
+    all.add(server.toHandle());
+    return all;
+  }
+
   /** The directory of the test. */
   public Path directory() {
     return directory;

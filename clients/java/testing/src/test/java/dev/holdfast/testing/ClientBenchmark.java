@@ -22,7 +22,6 @@ import io.grpc.ManagedChannel;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HexFormat;
 import java.util.List;
@@ -171,7 +170,7 @@ class ClientBenchmark {
     for (int round = 1 - WARM_UPS; round <= ROUNDS; round++) {
       for (Way way : ways) {
         long clientNs = Processes.cpuNs(List.of(ProcessHandle.current()));
-        long serverNs = Processes.cpuNs(family(way.server()));
+        long serverNs = Processes.cpuNs(Processes.family(way.server()));
         long beginNs = System.nanoTime();
         int count = run(done -> System.nanoTime() - beginNs < SECONDS * 1e9, way.work());
         System.out.printf(
@@ -180,15 +179,9 @@ class ClientBenchmark {
             way.name(),
             count * 1e9 / (System.nanoTime() - beginNs),
             (Processes.cpuNs(List.of(ProcessHandle.current())) - clientNs) / 1e3 / count,
-            (Processes.cpuNs(family(way.server())) - serverNs) / 1e3 / count);
+            (Processes.cpuNs(Processes.family(way.server())) - serverNs) / 1e3 / count);
       }
     }
-  }
-
-  private static List<ProcessHandle> family(Process server) {
-    List<ProcessHandle> all = new ArrayList<>(server.descendants().toList());
-    all.add(server.toHandle());
-    return all;
   }
 
   /** Lets all threads work while the condition holds, and returns how often they did. */

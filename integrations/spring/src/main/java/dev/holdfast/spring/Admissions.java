@@ -1,0 +1,103 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.LoginOutcome;
+import dev.holdfast.LoginRecord;
+import dev.holdfast.Logins;
+import dev.holdfast.Proof;
+import dev.holdfast.v1.Account;
+import java.util.List;
+import java.util.Optional;
+import org.springframework.security.core.userdetails.UserDetailsChecker;
+
+/**
+ * Makes the principals. Every way to log in ends here, so all have the same rules.
+ *
+ * <p>A principal has the session stamp that was read before its credential was checked. The store
+ * refuses its session if the account's sessions have ended since.
+ */
+record Admissions(
+    Holdfast holdfast,
+    HoldfastProperties properties,
+    LoginChecks checks,
+    AccountAuthorities authorities,
+    List<UserDetailsChecker> checkers) {
+  /** Records a successful login of this account. */
+  interface Success {
+    LoginOutcome record(String accountId);
+  }
+
+  /** Reads records with all that a principal needs. */
+  Logins logins() {
+    return holdfast.logins().withAccount();
+  }
+
+  /** The record of an active account, unless its sessions have ended since it had this stamp. */
+  Optional<LoginRecord> unchanged(String accountId, String stamp) {
+    return logins()
+        .findById(accountId)
+        .filter(now -> now.isActive() && !stamp.isEmpty() && now.sessionStamp().equals(stamp));
+  }
+
+  /**
+   * Ends a login whose first factor is right. If the account has a second one, this records no
+   * success, because that would reset the count of wrong codes.
+   *
+   * @throws PendingLogin.Needed if the account has a second factor, and the chain a page for it
+   */
+  Optional<HoldfastUser> afterFirstFactor(LoginRecord login, Success success, boolean hasPage) {
+    if (!login.isActive()) {
+      return Optional.empty();
+    }
+    HoldfastUser user = principalOf(login);
+    if (!LoginChecks.hasSecondFactor(login)) {
+      return recorded(user, success);
+    }
+    if (hasPage) {
+      throw new PendingLogin.Needed(login);
+    }
+    LoginChecks.refuse(login, "it has a second factor, and the chain lacks secondFactor(path)");
+    return Optional.empty();
+  }
+
+  HoldfastUser afterOwnFirstFactor(LoginRecord checked, String method, boolean hasPage) {
+    Success success = id -> holdfast.logins().succeeded(id, method);
+    return checks.decide(
+        () ->
+            unchanged(checked.accountId(), checked.sessionStamp())
+                .flatMap(now -> afterFirstFactor(now, success, hasPage)));
+  }
+
+  HoldfastUser afterAllFactors(LoginRecord checked, Proof proof) {
+    Success success = id -> holdfast.logins().succeeded(id, proof);
+    return checks.decide(
+        () ->
+            unchanged(checked.accountId(), checked.sessionStamp())
+                .flatMap(now -> recorded(principalOf(now), success)));
+  }
+
+  /** A switch is no login of the person, so nothing is recorded. */
+  HoldfastUser forSwitch(String accountId) {
+    return checks.decide(
+        () ->
+            LoginChecks.byId(logins(), accountId)
+                .filter(LoginRecord::isActive)
+                .map(this::principalOf));
+  }
+
+  private HoldfastUser principalOf(LoginRecord login) {
+    Account account = login.account();
+    var user =
+        new HoldfastUser(
+            login.accountId(),
+            account.getDisplayName(),
+            authorities.of(account),
+            login.sessionStamp());
+    checkers.forEach(checker -> checker.check(user));
+    return user;
+  }
+
+  private static Optional<HoldfastUser> recorded(HoldfastUser user, Success success) {
+    return success.record(user.getUsername()).isActive() ? Optional.of(user) : Optional.empty();
+  }
+}

@@ -1,0 +1,222 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Credentials;
+import dev.holdfast.Holdfast;
+import dev.holdfast.LoginRecord;
+import dev.holdfast.Proof;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import jakarta.servlet.http.HttpSession;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Supplier;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationContextAware;
+import org.springframework.security.access.AccessDeniedException;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.authentication.event.AuthenticationSuccessEvent;
+import org.springframework.security.authentication.password.CompromisedPasswordChecker;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.security.core.context.SecurityContextHolder;
+import org.springframework.security.core.userdetails.UserDetailsChecker;
+import org.springframework.security.web.authentication.SimpleUrlAuthenticationFailureHandler;
+import org.springframework.security.web.authentication.SimpleUrlAuthenticationSuccessHandler;
+import org.springframework.security.web.authentication.WebAuthenticationDetails;
+import org.springframework.security.web.authentication.switchuser.SwitchUserFilter;
+import org.springframework.util.function.SingletonSupplier;
+
+/**
+ * Lets accounts log in to the filter chains that get its {@link #configurer}. Declare it as a bean.
+ * It uses the beans {@link AccountAuthorities}, {@code UserDetailsChecker} and {@code
+ * CompromisedPasswordChecker}, if the application has them.
+ *
+ * <p>The methods that take a request work only in such a chain.
+ */
+public final class HoldfastLogins implements ApplicationContextAware {
+  private final Holdfast holdfast;
+  private final Supplier<Admissions> admissions = SingletonSupplier.of(this::findBeans);
+  private final List<HoldfastConfigurer> chains = new CopyOnWriteArrayList<>();
+  private volatile ApplicationContext beans;
+
+  /** The accounts and the sessions are those of the client's realm. */
+  public HoldfastLogins(Holdfast client) {
+    holdfast = client.linearizable();
+  }
+
+  @Override
+  public void setApplicationContext(ApplicationContext context) {
+    beans = context;
+  }
+
+  /** Makes a filter chain one for accounts: {@code http.with(logins.configurer(), …)}. */
+  public HoldfastConfigurer configurer() {
+    if (beans == null || beans.getBeanNamesForType(HoldfastLogins.class).length != 1) {
+      throw new IllegalStateException(
+          "the application needs exactly one such bean: @Bean HoldfastLogins logins(Holdfast"
+              + " client) { return new HoldfastLogins(client); }");
+    }
+    if (beans.getBeanNamesForType(HoldfastLoginsAutoConfiguration.class).length == 0) {
+      throw new IllegalStateException(
+          "HoldfastLogins needs HoldfastLoginsAutoConfiguration: do not exclude it, and declare the"
+              + " bean before it. A test needs @SpringBootTest");
+    }
+    var configurer = new HoldfastConfigurer(admissions.get());
+    chains.add(configurer);
+    return configurer;
+  }
+
+  /**
+   * Does for a controller what the login form does, but does not redirect.
+   *
+   * @return false if the login is {@link #pending}, because the account has a second factor
+   * @throws AuthenticationException if the login is refused
+   */
+  public boolean logIn(
+      String name, String password, HttpServletRequest request, HttpServletResponse response) {
+    ChainFilter chain = ChainFilter.of(request);
+    var asked = UsernamePasswordAuthenticationToken.unauthenticated(name, password);
+    asked.setDetails(new WebAuthenticationDetails(request));
+    return chain.logIn(() -> chain.manager().authenticate(asked), request, response);
+  }
+
+  /**
+   * As with a password, after a first factor that the application has checked itself.
+   *
+   * @param login the record as it was read before that check
+   * @param method what the account's activity shows, such as {@code sign_up}
+   */
+  public boolean logIn(
+      LoginRecord login, String method, HttpServletRequest request, HttpServletResponse response) {
+    ChainFilter chain = ChainFilter.of(request);
+    return chain.logIn(
+        () ->
+            announced(
+                admissions.get().afterOwnFirstFactor(login, method, chain.hasSecondFactorPage()),
+                request),
+        request,
+        response);
+  }
+
+  /**
+   * The account whose login in this session waits for its second factor. That lasts five minutes,
+   * and ends with the account's sessions.
+   */
+  public Optional<LoginRecord> pending(HttpServletRequest request) {
+    return PendingLogin.of(request)
+        .flatMap(
+            login ->
+                CurrentRequest.get()
+                    .call(() -> admissions.get().unchanged(login.accountId(), login.stamp())));
+  }
+
+  /**
+   * Ends a login after its last factor, and uses up the proof. It asks for no further factor.
+   *
+   * @param login the record of {@link #pending}, or the one against which a passkey was checked
+   * @throws AuthenticationException if the proof is used, the account's sessions have ended since
+   *     the record was read, or a checker refuses
+   */
+  public void admit(
+      LoginRecord login, Proof proof, HttpServletRequest request, HttpServletResponse response) {
+    ChainFilter.of(request)
+        .logIn(
+            () -> announced(admissions.get().afterAllFactors(login, proof), request),
+            request,
+            response);
+  }
+
+  /**
+   * Replaces the password of the person who is logged in. This session goes on under a new ID, and
+   * all others end.
+   *
+   * @throws AuthenticationException if the old password is wrong, or the new one has leaked
+   */
+  public void changePassword(HttpServletRequest request, String oldPassword, String newPassword) {
+    ChainFilter chain = ChainFilter.of(request);
+    if (!(request.getUserPrincipal() instanceof Authentication login
+        && login.getPrincipal() instanceof HoldfastUser user
+        && SessionLogins.originOf(login) == login)) {
+      throw new AccessDeniedException("a change of the password needs the person's own login");
+    }
+    if (newPassword.isEmpty()) {
+      throw new IllegalArgumentException("the new password is empty");
+    }
+    HttpSession session = request.getSession(false);
+    Credentials credentials = holdfast.credentials();
+    if (session != null) {
+      String collection = admissions.get().properties().session().collection();
+      credentials = credentials.keeping(holdfast.sessions(collection), session.getId());
+    }
+    new PasswordProvider(admissions.get(), false)
+        .change(credentials, user.getUsername(), oldPassword, newPassword);
+    if (session != null) {
+      // Whoever knew the old password may also have a copy of this cookie.
+      chain.renewCookie(request);
+    }
+  }
+
+  /** Ends all sessions and one-time tokens of an account, in all applications. */
+  public void logOutEverywhere(String accountId) {
+    String collection = admissions.get().properties().session().collection();
+    CurrentRequest.get().run(() -> holdfast.sessions(collection).endEverywhere(accountId));
+  }
+
+  /**
+   * Spring's filter with which a person who has this authority acts as another account. Add it to a
+   * chain after the {@code AuthorizationFilter}. A post to {@code /login/impersonate} has the
+   * account's ID as {@code username}. The session then ends with either person.
+   */
+  public SwitchUserFilter switchUserFilter(String authority) {
+    var filter = new SwitchUserFilter();
+    filter.setUserDetailsService(
+        id -> {
+          Authentication login = SecurityContextHolder.getContext().getAuthentication();
+          if (login == null
+              || !AuthorityUtils.authorityListToSet(SessionLogins.originOf(login).getAuthorities())
+                  .contains(authority)) {
+            throw new AccessDeniedException("a switch of users needs " + authority);
+          }
+          return admissions.get().forSwitch(id);
+        });
+    filter.setFailureHandler(new SimpleUrlAuthenticationFailureHandler());
+    filter.setSuccessHandler(new SimpleUrlAuthenticationSuccessHandler());
+    return filter;
+  }
+
+  Holdfast client() {
+    return holdfast;
+  }
+
+  List<HoldfastConfigurer> chains() {
+    return chains;
+  }
+
+  /** A manager publishes this event for the logins that it checks. */
+  private Authentication announced(HoldfastUser user, HttpServletRequest request) {
+    var login =
+        UsernamePasswordAuthenticationToken.authenticated(user, null, user.getAuthorities());
+    login.setDetails(new WebAuthenticationDetails(request));
+    beans.publishEvent(new AuthenticationSuccessEvent(login));
+    return login;
+  }
+
+  private Admissions findBeans() {
+    HoldfastProperties properties = beans.getBean(HoldfastProperties.class);
+    var checks =
+        new LoginChecks(
+            holdfast,
+            properties.security().failureTime(),
+            beans.getBeanProvider(CompromisedPasswordChecker.class).orderedStream().toList());
+    checks.setMessageSource(beans);
+    return new Admissions(
+        holdfast,
+        properties,
+        checks,
+        beans
+            .getBeanProvider(AccountAuthorities.class)
+            .getIfAvailable(() -> account -> AuthorityUtils.createAuthorityList("ROLE_USER")),
+        beans.getBeanProvider(UserDetailsChecker.class).orderedStream().toList());
+  }
+}

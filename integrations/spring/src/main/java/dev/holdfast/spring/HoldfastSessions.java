@@ -1,0 +1,223 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.HoldfastException;
+import dev.holdfast.Item;
+import dev.holdfast.Items;
+import dev.holdfast.Transaction;
+import dev.holdfast.spring.HoldfastSession.Stored;
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.springframework.session.FindByIndexNameSessionRepository;
+import org.springframework.session.MapSession;
+
+/**
+ * Keeps the sessions of {@link HoldfastLogins}. The store ends those of accounts, so what one read
+ * finds is valid.
+ *
+ * <p>An item belongs to the account that has logged in, or else to the realm. Only the first save
+ * or a login creates it, with the principal's stamp. Every other save needs the item's etag, so
+ * none brings back a session that has ended.
+ */
+final class HoldfastSessions implements FindByIndexNameSessionRepository<HoldfastSession> {
+  /** The reasons that mean that the account's sessions have ended since the stamp was read. */
+  static final Set<String> ENDED =
+      Set.of("SESSION_STAMP_OUTDATED", "STATE_FORBIDS", "ACCOUNT_PURGED", "ACCOUNT_NOT_FOUND");
+
+  private static final System.Logger LOG = System.getLogger(HoldfastSessions.class.getName());
+  private static final String REALM = SessionCollections.REALM;
+
+  private final SessionCollections collections;
+  private final SessionCodec codec;
+  private final Duration timeout;
+
+  HoldfastSessions(SessionCollections collections, Duration timeout, ClassLoader loader) {
+    this.collections = collections;
+    this.timeout = HoldfastSession.unlimitedIfZero(timeout);
+    codec = new SessionCodec(collections.properties().allowedClasses(), loader);
+  }
+
+  @Override
+  public HoldfastSession createSession() {
+    MapSession values = new MapSession();
+    values.setMaxInactiveInterval(timeout);
+    return new HoldfastSession(values, null);
+  }
+
+  @Override
+  public HoldfastSession findById(String id) {
+    CurrentRequest request = CurrentRequest.get();
+    String key = SessionKeys.of(id);
+    request.sessionIds.putIfAbsent(key, id);
+    return request.call(() -> find(id, key));
+  }
+
+  /**
+   * Finds sessions by their principal's name. Only the current request's session has its real ID.
+   * The others have a handle, which works with this repository, but not as a cookie.
+   */
+  @Override
+  public Map<String, HoldfastSession> findByIndexNameAndIndexValue(String index, String name) {
+    return PRINCIPAL_NAME_INDEX_NAME.equals(index)
+        ? CurrentRequest.get().call(() -> list(name))
+        : Map.of();
+  }
+
+  @Override
+  public void deleteById(String id) {
+    CurrentRequest.get().run(() -> collections.delete(SessionKeys.of(id)));
+  }
+
+  @Override
+  public void save(HoldfastSession session) {
+    synchronized (session) {
+      Stored old = session.stored();
+      if (session.getMaxInactiveInterval().isZero()) {
+        if (old != null) {
+          CurrentRequest.get().run(() -> collections.delete(old.key()));
+        }
+      } else if (needsWrite(session)) {
+        CurrentRequest.get().run(() -> store(session));
+      }
+    }
+  }
+
+  private HoldfastSession find(String id, String key) {
+    SessionCollections.Found found = collections.find(key).orElse(null);
+    if (found == null) {
+      return null;
+    }
+    MapSession values;
+    try {
+      values = codec.decode(id, found.data()).values();
+    } catch (IOException unreadable) {
+      LOG.log(Level.WARNING, "cannot read a session of " + found.owner() + ": " + unreadable);
+      return null;
+    }
+    List<HoldfastUser> users =
+        SessionLogins.allOf(values)
+            .flatMap(login -> Stream.of(login, SessionLogins.originOf(login)).distinct())
+            .flatMap(login -> SessionLogins.userOf(login).stream())
+            .toList();
+    if (!users.stream().allMatch(user -> isValid(user, found.owner()))) {
+      return null;
+    }
+    users.forEach(user -> user.isConfirmed = true);
+    values.setLastAccessedTime(found.time());
+    var principal = SessionLogins.nameOf(values);
+    return new HoldfastSession(
+        values, new Stored(found.owner(), key, found.etag(), found.time(), 0, principal));
+  }
+
+  /** The item confirms its owner. Any other account, as after a switch of users, needs a read. */
+  private boolean isValid(HoldfastUser user, String owner) {
+    // The released wiring has made the principals without a stamp.
+    return user.stamp() != null
+        && (user.getUsername().equals(owner)
+            || collections
+                .holdfast()
+                .logins()
+                .only()
+                .findById(user.getUsername())
+                .filter(now -> now.sessionStamp().equals(user.stamp()))
+                .isPresent());
+  }
+
+  private Map<String, HoldfastSession> list(String principal) {
+    String index = SessionKeys.indexOf(principal);
+    Set<String> keys = new LinkedHashSet<>();
+    collections
+        .of(REALM)
+        .list(REALM, index)
+        .forEach(entry -> keys.add(entry.key().substring(index.length())));
+    LoginChecks.byId(collections.holdfast().logins().only(), principal)
+        .filter(account -> account.mergedInto() == null)
+        .stream()
+        .flatMap(account -> collections.of(principal).list(principal, ""))
+        .map(Item::key)
+        .filter(SessionKeys::isOfSession)
+        .forEach(keys::add);
+    Map<String, HoldfastSession> all = new HashMap<>();
+    for (String key : keys) {
+      String id = CurrentRequest.get().sessionIds.getOrDefault(key, SessionKeys.HANDLE + key);
+      HoldfastSession session = find(id, key);
+      if (session != null && session.stored().principal().equals(Optional.of(principal))) {
+        all.put(id, session);
+      }
+    }
+    return all;
+  }
+
+  /** Writes again after each conflict, unless the session has ended. */
+  private void store(HoldfastSession session) {
+    for (int round = 1; needsWrite(session); round++) {
+      try {
+        write(session);
+        return;
+      } catch (HoldfastException refused) {
+        if (ENDED.contains(refused.reason())) {
+          break;
+        }
+        if (!HoldfastSession.mayBeSavedAfter(refused, round)) {
+          throw refused;
+        }
+      }
+      if (!session.catchUp(find(session.getId(), session.stored().key()))) {
+        break;
+      }
+    }
+    if (session.isChanged()) {
+      LOG.log(Level.INFO, "a request's changes are lost: its session has ended or has a new ID");
+    }
+  }
+
+  private static boolean needsWrite(HoldfastSession session) {
+    Stored old = session.stored();
+    return old == null
+        || session.isChanged()
+        || !old.key().equals(SessionKeys.of(session.getId()))
+        || session.needsExtension();
+  }
+
+  private void write(HoldfastSession session) {
+    Stored old = session.stored();
+    String key = SessionKeys.of(session.getId());
+    boolean keepsKey = old != null && old.key().equals(key);
+    Optional<HoldfastUser> person =
+        SessionLogins.allOf(session)
+            .flatMap(login -> SessionLogins.userOf(SessionLogins.originOf(login)).stream())
+            .findFirst();
+    // Without a new login, no change of the principal takes a session out of its account's reach.
+    String owner = person.map(HoldfastUser::getUsername).orElse(keepsKey ? old.owner() : REALM);
+    boolean keepsOwner = old != null && old.owner().equals(owner);
+    Duration ttl = SessionCollections.ttl(HoldfastSession.ttl(session), owner);
+    Items items = collections.of(owner).expiringAfter(ttl);
+    Transaction write = collections.holdfast().transaction();
+    if (!keepsKey || !keepsOwner) {
+      if (old != null) {
+        write.delete(collections.of(old.owner()).ifMatch(old.etag()), old.owner(), old.key());
+      }
+      // A new ID needs no stamp. That of the principal is outdated after a change of the password.
+      String stamp = keepsOwner ? "" : person.map(HoldfastUser::stamp).orElse("");
+      write.put(items.withSessionStamp(stamp), owner, key, codec.encode(session, 0));
+    } else if (session.isChanged()) {
+      write.replace(items.ifMatch(old.etag()), owner, key, codec.encode(session, 0));
+    } else {
+      write.touch(items.ifMatch(old.etag()), owner, key, ttl);
+    }
+    Optional<String> principal = SessionLogins.nameOf(session);
+    if (owner.equals(REALM)) {
+      principal.ifPresent(
+          name -> write.put(items, owner, SessionKeys.indexOf(name) + key, new byte[0]));
+    }
+    String etag = write.commit().itemEtags().get(owner);
+    session.saved(new Stored(owner, key, etag, session.getLastAccessedTime(), 0, principal));
+  }
+}

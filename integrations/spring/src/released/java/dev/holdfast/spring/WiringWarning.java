@@ -1,0 +1,61 @@
+package dev.holdfast.spring;
+
+import java.lang.System.Logger.Level;
+import java.util.Collection;
+import java.util.List;
+import java.util.stream.Stream;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.AuthenticationProvider;
+import org.springframework.security.authentication.ProviderManager;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.web.SecurityFilterChain;
+
+/** Says at the start that no chain admits the accounts that release 0.4.0 would have admitted. */
+record WiringWarning(CheckedProviders providers, ListableBeanFactory beans)
+    implements SmartInitializingSingleton {
+  static final String ADVICE =
+      "If this application was written for release 0.4.0, set holdfast.security.wiring=0.4.0";
+
+  private static final System.Logger LOG = System.getLogger(WiringWarning.class.getName());
+
+  @Override
+  public void afterSingletonsInstantiated() {
+    // This builds lazy chains.
+    if (!beans.getBeansOfType(SecurityFilterChain.class).isEmpty()
+        && providers.chains().stream().noneMatch(WiringWarning::admitsAccounts)) {
+      LOG.log(
+          Level.WARNING,
+          "no filter chain admits an account, unless your own users or checks admit it. "
+              + ADVICE
+              + ". If it is as you intend, set it to 0.5.0");
+    }
+  }
+
+  /** Asks only the starter's rules, because an own provider would take this for a login. */
+  private static boolean admitsAccounts(Collection<?> parts) {
+    var request = UsernamePasswordAuthenticationToken.unauthenticated("", "");
+    List<AuthenticationProvider> all = parts.stream().flatMap(WiringWarning::providersOf).toList();
+    all.stream().filter(OperatorsOnly.class::isInstance).forEach(one -> one.authenticate(request));
+    return all.stream().anyMatch(one -> admits(one, request));
+  }
+
+  private static boolean admits(AuthenticationProvider provider, Authentication request) {
+    if (provider instanceof ManagerBeanFirst first) {
+      AuthenticationManager bean = first.bean().get();
+      return bean == null
+          ? admits(first.otherwise(), request)
+          : providersOf(bean).anyMatch(one -> one != provider && admits(one, request));
+    }
+    return provider instanceof OwnUsersFirst accounts
+        && accounts.rule().apply(request) == OwnChecks.Admits.ALL_ACCOUNTS;
+  }
+
+  private static Stream<AuthenticationProvider> providersOf(Object part) {
+    return OwnChecks.targetOf(part) instanceof ProviderManager manager
+        ? manager.getProviders().stream()
+        : Stream.empty();
+  }
+}

@@ -1,0 +1,216 @@
+package apps;
+
+import static org.springframework.security.config.Customizer.withDefaults;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.Proof;
+import dev.holdfast.spring.AccountAuthorities;
+import dev.holdfast.spring.ExternalSignUp;
+import dev.holdfast.spring.HoldfastLogins;
+import dev.holdfast.spring.HoldfastUser;
+import dev.holdfast.spring.SettingsCustomizer;
+import jakarta.servlet.Filter;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.annotation.Order;
+import org.springframework.security.authentication.DisabledException;
+import org.springframework.security.authentication.TestingAuthenticationToken;
+import org.springframework.security.authentication.password.CompromisedPasswordChecker;
+import org.springframework.security.authentication.password.CompromisedPasswordDecision;
+import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.core.AuthenticationException;
+import org.springframework.security.core.annotation.AuthenticationPrincipal;
+import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.security.core.context.SecurityContextHolder;
+import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.security.core.userdetails.UserDetailsChecker;
+import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.oauth2.client.OAuth2AuthorizedClient;
+import org.springframework.security.oauth2.client.annotation.RegisteredOAuth2AuthorizedClient;
+import org.springframework.security.oauth2.core.oidc.user.OidcUser;
+import org.springframework.security.web.SecurityFilterChain;
+import org.springframework.security.web.access.intercept.AuthorizationFilter;
+import org.springframework.security.web.authentication.switchuser.SwitchUserFilter;
+import org.springframework.session.FindByIndexNameSessionRepository;
+import org.springframework.web.bind.annotation.GetMapping;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestParam;
+import org.springframework.web.bind.annotation.RestController;
+
+/** A shop with every way to log in. */
+@RestController
+public class Everything {
+  private final AtomicInteger calls = new AtomicInteger();
+  private final Map<String, String> mails = new ConcurrentHashMap<>();
+
+  @Bean
+  HoldfastLogins logins(Holdfast client) {
+    return new HoldfastLogins(client);
+  }
+
+  @Bean
+  UserDetailsService staff() {
+    return Main.staff();
+  }
+
+  @Bean
+  @Order(1)
+  SecurityFilterChain office(HttpSecurity http, HoldfastLogins logins) throws Exception {
+    SwitchUserFilter switching = logins.switchUserFilter("ROLE_ADMIN");
+    switching.setSwitchUserUrl("/admin/switch");
+    return Main.office(http).addFilterAfter(switching, AuthorizationFilter.class).build();
+  }
+
+  @Bean
+  SecurityFilterChain shop(HttpSecurity http, HoldfastLogins logins, Holdfast client)
+      throws Exception {
+    ExternalSignUp signUp =
+        (issuer, subject, claims) -> {
+          if (subject.startsWith("new-")) {
+            client
+                .accounts()
+                .create(
+                    subject, one -> one.external(issuer, subject).email(claims.get("email") + ""));
+          }
+        };
+    // It stands for a library's filter that trusts a header.
+    Filter foreign =
+        (request, response, rest) -> {
+          if (request.getParameter("foreign") != null) {
+            SecurityContextHolder.setContext(
+                new SecurityContextImpl(new TestingAuthenticationToken("ada", "", "ROLE_USER")));
+          }
+          rest.doFilter(request, response);
+        };
+    return Main.customers(http)
+        .oauth2Login(withDefaults())
+        .addFilterAfter(logins.switchUserFilter("ROLE_ADMIN"), AuthorizationFilter.class)
+        .addFilterBefore(foreign, AuthorizationFilter.class)
+        .with(
+            logins.configurer(),
+            h ->
+                h.rememberMe(Duration.ofDays(30))
+                    .oauth2Login(signUp)
+                    .oneTimeTokens(mails::put)
+                    .secondFactor("/open/code"))
+        .build();
+  }
+
+  @Bean
+  AccountAuthorities authorities() {
+    return account ->
+        AuthorityUtils.createAuthorityList(
+            account.containsAttributes("admin") ? "ROLE_ADMIN" : "ROLE_USER");
+  }
+
+  /** It runs after the check of the credential, and before the session is stored. */
+  @Bean
+  UserDetailsChecker checker(HoldfastLogins logins) {
+    return user -> {
+      switch (((HoldfastUser) user).getDisplayName()) {
+        case "unwanted" -> throw new DisabledException("not here");
+        case "overtaken" -> logins.logOutEverywhere(user.getUsername());
+        default -> {}
+      }
+    };
+  }
+
+  @Bean
+  CompromisedPasswordChecker leaks() {
+    return password -> new CompromisedPasswordDecision(password.equals("leaked"));
+  }
+
+  /** Each call asks for its trace once. */
+  @Bean
+  SettingsCustomizer counting() {
+    return settings ->
+        settings.traceparent(
+            () -> {
+              calls.incrementAndGet();
+              return null;
+            });
+  }
+
+  @GetMapping("/open/calls")
+  int calls() {
+    return calls.getAndSet(0);
+  }
+
+  @GetMapping("/open/mail")
+  String mail(@RequestParam("to") String to) {
+    return Objects.toString(mails.remove(to), "none");
+  }
+
+  @GetMapping("/open/code")
+  String code() {
+    return "code?";
+  }
+
+  @GetMapping("/refresh")
+  String refresh(
+      @RegisteredOAuth2AuthorizedClient("town") OAuth2AuthorizedClient client,
+      @AuthenticationPrincipal OidcUser user) {
+    return client.getAccessToken().getTokenValue() + " " + user.getSubject();
+  }
+
+  /** The pages that need the logins. */
+  @RestController
+  static class Forms {
+    @Autowired HoldfastLogins logins;
+    @Autowired Holdfast client;
+    @Autowired FindByIndexNameSessionRepository<?> sessions;
+
+    /** Any time step counts as a right code. */
+    @PostMapping("/open/code")
+    void code(@RequestParam("step") long step, HttpServletRequest in, HttpServletResponse out) {
+      logins
+          .pending(in)
+          .ifPresent(login -> logins.admit(login, Proof.totp(login.totps().get(0), step), in, out));
+    }
+
+    @PostMapping("/open/json")
+    void json(HttpServletRequest in, HttpServletResponse out) {
+      logins.logIn(in.getParameter("username"), in.getParameter("password"), in, out);
+    }
+
+    @PostMapping("/open/welcome")
+    void welcome(@RequestParam("id") String id, HttpServletRequest in, HttpServletResponse out) {
+      client.logins().findById(id).ifPresent(login -> logins.logIn(login, "sign_up", in, out));
+    }
+
+    @PostMapping("/password")
+    String password(HttpServletRequest in) {
+      try {
+        logins.changePassword(in, in.getParameter("old"), in.getParameter("next"));
+        return "changed";
+      } catch (AuthenticationException refused) {
+        return refused.getClass().getSimpleName();
+      }
+    }
+
+    @PostMapping("/open/everywhere")
+    void everywhere(@RequestParam("id") String id) {
+      logins.logOutEverywhere(id);
+    }
+
+    @GetMapping("/open/sessions")
+    String list(@RequestParam("of") String name) {
+      return String.join(",", sessions.findByPrincipalName(name).keySet());
+    }
+
+    @GetMapping("/open/cart")
+    String cart(HttpServletRequest in) {
+      if (in.getParameter("add") != null) {
+        in.getSession().setAttribute("cart", in.getParameter("add"));
+      }
+      return Objects.toString(in.getSession().getAttribute("cart"));
+    }
+  }
+}

@@ -1,0 +1,202 @@
+package dev.holdfast.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.holdfast.testing.Processes;
+import dev.holdfast.v1.Account;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
+import org.springframework.util.FileSystemUtils;
+
+/** Applications in processes of their own, with the installed starter and each Spring Boot. */
+class PageIT extends WithNode {
+  private static final String IMPORTS =
+      """
+      package apps;
+      import dev.holdfast.*;
+      import dev.holdfast.spring.*;
+      import java.time.Duration;
+      import org.springframework.beans.factory.annotation.Value;
+      import org.springframework.context.annotation.*;
+      import org.springframework.core.annotation.Order;
+      import org.springframework.security.config.Customizer;
+      import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+      import org.springframework.security.core.userdetails.User;
+      import org.springframework.security.provisioning.InMemoryUserDetailsManager;
+      import org.springframework.security.web.SecurityFilterChain;
+      """;
+  private static final String OAUTH2 =
+      """
+      <dependency>
+        <groupId>org.springframework.boot</groupId>
+        <artifactId>spring-boot-starter-oauth2-client</artifactId>
+      </dependency>
+      """;
+
+  /** By the version of Spring Boot. */
+  private static final Map<String, String> CLASS_PATHS = new HashMap<>();
+
+  @TempDir static Path builds;
+
+  private Processes processes;
+  private Issuer issuer;
+
+  static String[] versions() {
+    return SampleIT.versions();
+  }
+
+  @BeforeEach
+  void open() throws Exception {
+    processes = new Processes(directory);
+    issuer = new Issuer();
+  }
+
+  @AfterEach
+  void stop() {
+    processes.close();
+    issuer.close();
+  }
+
+  @ParameterizedTest
+  @MethodSource("versions")
+  void theConfigurationsOfThePageWork(String version) throws Exception {
+    String withoutOauth2 = classPath(version).replaceAll(":[^:]*(oauth2|nimbus)[^:]*", "");
+    String hash = "--staff.hash={noop}quiet";
+    String[] boss = {"Authorization", "Basic Ym9zczpxdWlldA=="};
+    for (String name : List.of("Customers", "Staff")) {
+      try (Site site = start(withoutOauth2, "apps." + name, withLogins(List.of(hash)))) {
+        Site.Device ada = site.device().logIn("ada", "&remember-me=on");
+        assertEquals("account ada", ada.who());
+        assertThat(ada.cookies.get("SESSION").getMaxAge()).isPositive();
+        assertEquals(Site.OUT, site.device().get("/", boss));
+        if (name.equals("Staff")) {
+          assertEquals("status 403", ada.get("/admin/"));
+          assertEquals("other boss", site.device().get("/admin/", boss));
+        }
+        assertThat(log("apps." + name)).doesNotContain(" WARN ", " ERROR ");
+      }
+    }
+    try (Site site = start(classPath(version), "apps.Social", withLogins(issuer.arguments()))) {
+      assertEquals("account ada", site.device().logIn("ada", "").who());
+      String who = issuer.logIn(site.device(), "town", "4711").who();
+      Account made = holdfast.accounts().lookupExternal(issuer.address, "4711").orElseThrow();
+      assertEquals("account " + made.getAccountId(), who);
+      assertThat(log("apps.Social")).doesNotContain(" WARN ", " ERROR ");
+    }
+  }
+
+  @TestFactory
+  Stream<DynamicTest> noCellAdmitsUnderTheNewestBootAfterAotProcessing() throws Exception {
+    Site site = processed(versions()[1], "apps.Everything", withLogins(issuer.arguments()));
+    return new Ways(this, site, issuer).all();
+  }
+
+  @Test
+  void theOldestBootWorksAfterAotProcessing() throws Exception {
+    try (Site site = processed(versions()[0], "apps.Everything", withLogins(issuer.arguments()))) {
+      assertEquals("account ada", site.device().logIn("ada", "").who());
+    }
+  }
+
+  @ParameterizedTest
+  @MethodSource("versions")
+  void theReleasedWiringWorksWithAnOwnBeanAfterAotProcessing(String version) throws Exception {
+    try (Site site = processed(version, "apps.Of040$ManagerBean", arguments(List.of()))) {
+      assertEquals("account ada", site.device().logIn("ada", "").who());
+    }
+  }
+
+  private Site processed(String version, String name, List<String> arguments) throws Exception {
+    Path sources = directory.resolve("generated");
+    Path classes = directory.resolve("processed");
+    List<String> command =
+        new ArrayList<>(
+            Processes.java(
+                classPath(version), "org.springframework.boot.SpringApplicationAotProcessor"));
+    command.addAll(List.of("apps.Main", sources + "", classes + "", classes + "", "a", "b", name));
+    command.addAll(arguments);
+    processes.run(Map.of(), command);
+    String path = classes + ":" + classPath(version);
+    compile(path, classes, sources);
+    Site site = start(path, name, arguments, "-Dspring.aot.enabled=true");
+    assertThat(log(name)).contains("AOT-processed");
+    return site;
+  }
+
+  private Site start(String classPath, String name, List<String> arguments, String... options)
+      throws Exception {
+    int port = Processes.freePort();
+    List<String> command = new ArrayList<>(Processes.java(classPath, options));
+    command.addAll(
+        List.of("apps.Main", name, "--server.address=127.0.0.1", "--server.port=" + port));
+    command.addAll(arguments);
+    Process process = processes.start(name, Map.of(), command);
+    Processes.await(name, () -> !process.isAlive() || log(name).contains("Started Main"));
+    assertTrue(process.isAlive(), log(name));
+    return new Site("http://127.0.0.1:" + port, () -> Processes.kill(process));
+  }
+
+  private String log(String name) throws IOException {
+    return Files.readString(directory.resolve(name + ".log"));
+  }
+
+  /** Compiles the package {@code apps} and the page, with the dependencies of the sample. */
+  private String classPath(String version) throws Exception {
+    if (CLASS_PATHS.containsKey(version)) {
+      return CLASS_PATHS.get(version);
+    }
+    Path project = Files.createDirectories(builds.resolve(version));
+    Files.writeString(
+        project.resolve("pom.xml"),
+        Files.readString(Path.of(System.getProperty("sample"), "pom.xml"))
+            .replaceFirst("<version>[^<]+", "<version>" + version)
+            .replaceFirst("<dependency>\\s*\\S+\\s*\\S+thymeleaf\\S+\\s*</dependency>", OAUTH2));
+    Path jars = project.resolve("jars");
+    processes.run(
+        Map.of("JDK_JAVA_OPTIONS", String.join(" ", Processes.SMALL_JVM)),
+        List.of(
+            "mvn",
+            "--batch-mode",
+            "--file=" + project,
+            "-Dmaven.repo.local=" + System.getProperty("repository"),
+            "-Dmdep.outputFile=" + jars,
+            "dependency:build-classpath"));
+    Path sources = project.resolve("sources");
+    FileSystemUtils.copyRecursively(Path.of("src/test/java/apps"), sources);
+    for (String name : List.of("Customers", "Staff", "Social")) {
+      String block = Processes.block(PAGE, "java", "class " + name + " ");
+      Files.writeString(sources.resolve(name + ".java"), IMPORTS + block);
+    }
+    Path classes = project.resolve("classes");
+    String path = classes + ":" + Files.readString(jars).strip();
+    compile(path, classes, sources);
+    CLASS_PATHS.put(version, path);
+    return path;
+  }
+
+  private static void compile(String classPath, Path classes, Path sources) throws IOException {
+    List<String> arguments =
+        new ArrayList<>(List.of("-parameters", "-proc:none", "-cp", classPath, "-d", classes + ""));
+    try (Stream<Path> files = Files.walk(sources)) {
+      files.filter(Files::isRegularFile).forEach(file -> arguments.add(file.toString()));
+    }
+    var compiler = javax.tools.ToolProvider.getSystemJavaCompiler();
+    assertEquals(0, compiler.run(null, null, null, arguments.toArray(String[]::new)));
+  }
+}

@@ -1,0 +1,121 @@
+package dev.holdfast.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.security.authentication.TestingAuthenticationToken;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.session.Session;
+
+/** The repository of {@link HoldfastLogins} under requests that overlap. */
+class StoredLoginsTest extends WithNode {
+  private HoldfastSessions sessions;
+
+  @BeforeEach
+  void open() throws Exception {
+    withLogins(List.of());
+    var properties = new HoldfastProperties.Sessions(true, "logins", "", false, List.of());
+    sessions =
+        new HoldfastSessions(
+            new SessionCollections(holdfast, properties),
+            Duration.ofHours(1),
+            getClass().getClassLoader());
+  }
+
+  @ParameterizedTest
+  @ValueSource(
+      strings = {
+        "",
+        "end-sessions ada",
+        "restrict ada fraud",
+        "delete ada",
+        "purge ada --reason asked",
+        "merge bob ada"
+      })
+  void noLateSaveBringsASessionBack(String end) throws Exception {
+    person("bob", BCRYPT);
+    Authentication ada = account("ada");
+    List<Consumer<Session>> edits =
+        List.of(
+            late -> late.setAttribute("late", true),
+            late -> late.setLastAccessedTime(Instant.now().plusSeconds(600)),
+            late -> late.removeAttribute(CONTEXT),
+            Session::changeSessionId);
+    List<HoldfastSession> all =
+        edits.stream().map(edit -> save(sessions.createSession(), ada)).toList();
+    if (end.isEmpty()) {
+      all.forEach(session -> sessions.deleteById(session.getId()));
+    } else {
+      command("account " + end);
+      assertNull(sessions.findById(save(sessions.createSession(), ada).getId()));
+    }
+    for (HoldfastSession late : all) {
+      edits.get(all.indexOf(late)).accept(late);
+      sessions.save(late);
+      assertNull(sessions.findById(late.getId()));
+    }
+    assertEquals(Map.of(), sessions.findByPrincipalName("ada"));
+  }
+
+  @Test
+  void concurrentRequestsKeepEachOthersChangesAndBothClicksLogIn() {
+    HoldfastSession form = sessions.createSession();
+    sessions.save(form);
+    for (HoldfastSession click : List.of(sessions.findById(form.getId()), form)) {
+      click.changeSessionId();
+      assertNotNull(sessions.findById(save(click, account("ada")).getId()));
+    }
+    var copies = Stream.generate(() -> sessions.findById(form.getId())).limit(8).toList();
+    copies.forEach(copy -> copy.setAttribute("a" + copies.indexOf(copy), true));
+    atOnce(copies, sessions::save);
+    assertEquals(9, sessions.findById(form.getId()).getAttributeNames().size());
+  }
+
+  @Test
+  void onlyANewLoginTakesASessionFromItsAccount() {
+    var staff = new TestingAuthenticationToken("boss", "");
+    HoldfastSession replaced = save(save(sessions.createSession(), account("ada")), staff);
+    HoldfastSession left = save(sessions.createSession(), account("ada"));
+    left.changeSessionId();
+    save(left, staff);
+    holdfast.accounts().restrict("ada", "fraud");
+    assertNull(sessions.findById(replaced.getId()));
+    String handle = sessions.findByPrincipalName("boss").keySet().iterator().next();
+    assertNotNull(sessions.findById(left.getId()));
+    sessions.deleteById(handle);
+    assertNull(sessions.findById(left.getId()));
+  }
+
+  @Test
+  void aBanReachesAnAccountInAGuestsItem() {
+    HoldfastSession session = save(sessions.createSession(), account("ada"));
+    byte[] stored =
+        holdfast.items("logins").take(session.stored().key()).orElseThrow().item().data();
+    holdfast.items("logins_guests").put("-", session.stored().key(), stored);
+    holdfast.accounts().restrict("ada", "fraud");
+    assertNull(sessions.findById(session.getId()));
+  }
+
+  private Authentication account(String id) {
+    String stamp = holdfast.logins().findById(id).orElseThrow().sessionStamp();
+    return new TestingAuthenticationToken(new HoldfastUser(id, "", List.of(), stamp), "");
+  }
+
+  private HoldfastSession save(HoldfastSession session, Authentication login) {
+    session.setAttribute(CONTEXT, new SecurityContextImpl(login));
+    sessions.save(session);
+    return session;
+  }
+}
