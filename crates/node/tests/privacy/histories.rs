@@ -127,8 +127,12 @@ impl holdfast_restore::Surroundings for At {
         self.0
     }
 
+    /// A replacement works out there what it begins with.
     fn scratch(&mut self) -> Result<holdfast_restore::Scratch, BackupError> {
-        unreachable!("these clusters archive no log")
+        Ok(holdfast_restore::Scratch {
+            engine: Arc::new(FaultyDisk::new(0).open()?),
+            guard: Box::new(()),
+        })
     }
 }
 
