@@ -1,8 +1,11 @@
 package dev.holdfast.spring;
 
 import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.function.BiConsumer;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
@@ -47,6 +50,7 @@ public final class HoldfastConfigurer
   }
 
   private final Admissions admissions;
+  private final Set<String> ignored = new HashSet<>();
   private AuthenticationProvider passwords;
   private Duration remembered;
   private String secondFactorPage;
@@ -110,9 +114,19 @@ public final class HoldfastConfigurer
         http ->
             http.oneTimeTokenLogin(
                 once ->
-                    once.tokenService(tokens)
+                    once.loginProcessingUrl("/login/ott")
+                        .tokenService(tokens)
                         .authenticationProvider(tokens)
                         .tokenGenerationSuccessHandler(next)));
+  }
+
+  /**
+   * Says that these beans of users, providers or managers are for other chains. This chain never
+   * asks such a bean, and the start fails unless the application shows that it knows.
+   */
+  public HoldfastConfigurer ignoring(String... beanNames) {
+    ignored.addAll(List.of(beanNames));
+    return this;
   }
 
   @Override
@@ -134,17 +148,6 @@ public final class HoldfastConfigurer
     refuseIf(
         has(RememberMeConfigurer.class) && remembered == null,
         "http.rememberMe: replace it with the configurer's h.rememberMe(timeout)");
-    // Spring's generated page would take the place of the application's.
-    refuseIf(
-        hasOwnPage(FormLoginConfigurer.class)
-            && hasOauth2
-            && !hasOwnPage(OAuth2LoginConfigurer.class),
-        "two login pages: add http.oauth2Login(o -> o.loginPage(...))");
-    refuseIf(
-        hasOwnPage(FormLoginConfigurer.class)
-            && hasTokens
-            && !hasOwnPage(OneTimeTokenLoginConfigurer.class),
-        "two login pages: add http.oneTimeTokenLogin(o -> o.loginPage(...))");
     passwords = new PasswordProvider(admissions, hasSecondFactor());
     http.getSharedObject(AuthenticationManagerBuilder.class)
         .parentAuthenticationManager(null)
@@ -167,12 +170,27 @@ public final class HoldfastConfigurer
     refuseIf(
         http.getSharedObject(RememberMeServices.class) instanceof AbstractRememberMeServices,
         "a separate cookie for \"remember me\": remove rememberMeServices");
+    // Spring's generated page would take the place of the application's.
+    refuseIf(
+        hasOwnPage(FormLoginConfigurer.class)
+            && hasOauth2
+            && !hasOwnPage(OAuth2LoginConfigurer.class),
+        "two login pages: add http.oauth2Login(o -> o.loginPage(...))");
+    refuseIf(
+        hasOwnPage(FormLoginConfigurer.class)
+            && hasTokens
+            && !hasOwnPage(OneTimeTokenLoginConfigurer.class),
+        "two login pages: add http.oneTimeTokenLogin(o -> o.loginPage(...))");
     SecurityContextHolderStrategy contexts = getSecurityContextHolderStrategy();
     http.addFilterAfter(
         new ChainFilter(http, contexts, remembered, secondFactorPage), LogoutFilter.class);
     // The first lets Spring treat a stranger as any visitor. The second comes after own filters.
     http.addFilterBefore(new AccountsOnlyFilter(contexts), AnonymousAuthenticationFilter.class);
     http.addFilterBefore(new AccountsOnlyFilter(contexts), AuthorizationFilter.class);
+  }
+
+  boolean ignores(String beanName) {
+    return ignored.contains(beanName);
   }
 
   Optional<String> secondFactorPage() {

@@ -132,6 +132,7 @@ public final class HoldfastLogins implements ApplicationContextAware {
    * all others end.
    *
    * @throws AuthenticationException if the old password is wrong, or the new one has leaked
+   * @throws IllegalArgumentException if the new one is empty
    */
   public void changePassword(HttpServletRequest request, String oldPassword, String newPassword) {
     ChainFilter chain = ChainFilter.of(request);
@@ -166,7 +167,8 @@ public final class HoldfastLogins implements ApplicationContextAware {
   /**
    * Spring's filter with which a person who has this authority acts as another account. Add it to a
    * chain after the {@code AuthorizationFilter}. A post to {@code /login/impersonate} has the
-   * account's ID as {@code username}. The session then ends with either person.
+   * account's ID as {@code username}. It redirects to {@code /}, unless it gets another success
+   * handler. The session then ends with either person.
    */
   public SwitchUserFilter switchUserFilter(String authority) {
     var filter = new SwitchUserFilter();

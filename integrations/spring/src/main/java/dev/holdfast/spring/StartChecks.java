@@ -10,6 +10,7 @@ import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.access.WebInvocationPrivilegeEvaluator;
 
@@ -28,24 +29,28 @@ record StartChecks(HoldfastLogins logins, ApplicationContext beans)
       throw new IllegalStateException(
           "no filter chain admits accounts: add http.with(logins.configurer(), h -> {})");
     }
-    if (chains == logins.chains().size()) {
-      refuseUnusedBeans();
-    }
+    refuseIgnoredBeans(chains > logins.chains().size());
     logins.chains().forEach(chain -> chain.secondFactorPage().ifPresent(this::requireOpen));
   }
 
-  private void refuseUnusedBeans() {
+  /** Such a bean may be meant to refuse accounts. Users in memory are no accounts. */
+  private void refuseIgnoredBeans(boolean hasOtherChains) {
     List<String> unused =
         Stream.of(
                 AuthenticationManager.class, AuthenticationProvider.class, UserDetailsService.class)
             .flatMap(type -> Stream.of(beans.getBeanNamesForType(type)))
             .filter(name -> !name.equals(NO_USERS))
+            .filter(
+                name ->
+                    !hasOtherChains
+                        || beans.getBean(name).getClass() != InMemoryUserDetailsManager.class)
+            .filter(name -> !logins.chains().stream().allMatch(chain -> chain.ignores(name)))
             .toList();
     if (!unused.isEmpty()) {
       throw new IllegalStateException(
-          "a filter chain for accounts does not ask the beans %s: remove them.".formatted(unused)
+          "a filter chain for accounts does not ask the beans %s.".formatted(unused)
               + " A UserDetailsChecker bean can refuse accounts, and a controller calls"
-              + " logins.logIn");
+              + " logins.logIn. If the beans are only for other chains, add h.ignoring(NAME)");
     }
   }
 

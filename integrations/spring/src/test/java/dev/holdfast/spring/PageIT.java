@@ -101,6 +101,21 @@ class PageIT extends WithNode {
     }
   }
 
+  @ParameterizedTest
+  @MethodSource("versions")
+  void anOwnLoginPageWorksWithEachWay(String version) throws Exception {
+    resetPassword("ada");
+    holdfast.accounts().update("ada", draft -> draft.external(issuer.address, "1815"));
+    try (Site site = start(classPath(version), "apps.OwnPage", withLogins(issuer.arguments()))) {
+      assertEquals("account ada", site.device().logIn("ada", "").who());
+      assertEquals("account ada", issuer.logIn(site.device(), "town", "1815").who());
+      Site.Device device = site.device();
+      assertThat(device.post("/ott/generate", "username=ada@example.com"))
+          .contains("action=\"/login/ott\"");
+      assertEquals("account ada", device.post("/login/ott", "token=" + device.get("/open/mail")));
+    }
+  }
+
   @TestFactory
   Stream<DynamicTest> noCellAdmitsUnderTheNewestBootAfterAotProcessing() throws Exception {
     Site site = processed(versions()[1], "apps.Everything", withLogins(issuer.arguments()));

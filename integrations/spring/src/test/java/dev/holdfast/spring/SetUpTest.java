@@ -21,6 +21,7 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.context.annotation.Bean;
+import org.springframework.core.annotation.Order;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.config.annotation.authentication.configuration.AuthenticationConfiguration;
@@ -28,6 +29,7 @@ import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.core.context.DeferredSecurityContext;
 import org.springframework.security.core.context.SecurityContext;
 import org.springframework.security.core.context.SecurityContextImpl;
+import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.provisioning.InMemoryUserDetailsManager;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.context.HttpSessionSecurityContextRepository;
@@ -81,6 +83,19 @@ class SetUpTest extends WithNode {
     }
   }
 
+  static class StaffTable extends Shop {
+    @Bean
+    UserDetailsService rows() {
+      return new InMemoryUserDetailsManager()::loadUserByUsername;
+    }
+
+    @Bean
+    @Order(1)
+    SecurityFilterChain hooks(HttpSecurity http) throws Exception {
+      return http.securityMatcher("/hooks/**").build();
+    }
+  }
+
   static class Nothing {}
 
   @BeforeEach
@@ -131,6 +146,16 @@ class SetUpTest extends WithNode {
     assertFails("collection set other_guests --owner realm", Shop.class, other);
     command("collection set other_guests --owner realm --ttl-max 10m");
     assertFails("--ttl-max 30d", Shop.class, other);
+  }
+
+  @Test
+  void noBeanThatCouldRefuseAccountsIsIgnoredUnasked() throws Exception {
+    List<String> arguments = withLogins(List.of());
+    assertFails("does not ask the beans [rows]", StaffTable.class, arguments);
+    lines = http -> configurerOf(http).ignoring("rows");
+    try (Site site = Site.of(StaffTable.class, arguments)) {
+      assertEquals("account ada", site.device().logIn("ada", "").who());
+    }
   }
 
   @Test
