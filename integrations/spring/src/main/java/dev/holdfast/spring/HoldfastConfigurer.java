@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.BiConsumer;
+import org.springframework.context.ApplicationContext;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
@@ -22,6 +23,7 @@ import org.springframework.security.config.annotation.web.configurers.oauth2.cli
 import org.springframework.security.config.annotation.web.configurers.oauth2.server.resource.OAuth2ResourceServerConfigurer;
 import org.springframework.security.config.annotation.web.configurers.ott.OneTimeTokenLoginConfigurer;
 import org.springframework.security.config.annotation.web.configurers.saml2.Saml2LoginConfigurer;
+import org.springframework.security.core.authority.mapping.GrantedAuthoritiesMapper;
 import org.springframework.security.core.context.SecurityContextHolderStrategy;
 import org.springframework.security.web.access.intercept.AuthorizationFilter;
 import org.springframework.security.web.authentication.AnonymousAuthenticationFilter;
@@ -121,8 +123,8 @@ public final class HoldfastConfigurer
   }
 
   /**
-   * Says that these beans of users, providers or managers are for other chains. This chain never
-   * asks such a bean, and the start fails unless the application shows that it knows.
+   * Says that these beans of users, providers, managers or mappers are for other chains. This chain
+   * never asks such a bean, and the start fails unless the application shows that it knows.
    */
   public HoldfastConfigurer ignoring(String... beanNames) {
     ignored.addAll(List.of(beanNames));
@@ -170,6 +172,11 @@ public final class HoldfastConfigurer
     refuseIf(
         http.getSharedObject(RememberMeServices.class) instanceof AbstractRememberMeServices,
         "a separate cookie for \"remember me\": remove rememberMeServices");
+    Object mapper = http.getSharedObject(GrantedAuthoritiesMapper.class);
+    ApplicationContext beans = http.getSharedObject(ApplicationContext.class);
+    refuseIf(
+        mapper != null && ignored.stream().noneMatch(name -> beans.getBean(name) == mapper),
+        "a userAuthoritiesMapper: use an AccountAuthorities bean, or name its bean in h.ignoring");
     // Spring's generated page would take the place of the application's.
     refuseIf(
         hasOwnPage(FormLoginConfigurer.class)

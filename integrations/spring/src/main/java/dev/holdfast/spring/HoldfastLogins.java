@@ -14,6 +14,7 @@ import java.util.function.Supplier;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationContextAware;
 import org.springframework.security.access.AccessDeniedException;
+import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.event.AuthenticationSuccessEvent;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
@@ -25,6 +26,7 @@ import org.springframework.security.web.authentication.SimpleUrlAuthenticationFa
 import org.springframework.security.web.authentication.SimpleUrlAuthenticationSuccessHandler;
 import org.springframework.security.web.authentication.WebAuthenticationDetails;
 import org.springframework.security.web.authentication.switchuser.SwitchUserFilter;
+import org.springframework.util.StringUtils;
 import org.springframework.util.function.SingletonSupplier;
 
 /**
@@ -131,8 +133,8 @@ public final class HoldfastLogins implements ApplicationContextAware {
    * Replaces the password of the person who is logged in. This session goes on under a new ID, and
    * all others end.
    *
-   * @throws AuthenticationException if the old password is wrong, or the new one has leaked
-   * @throws IllegalArgumentException if the new one is empty
+   * @throws AuthenticationException if the old password is wrong, or the new one is empty or has
+   *     leaked
    */
   public void changePassword(HttpServletRequest request, String oldPassword, String newPassword) {
     ChainFilter chain = ChainFilter.of(request);
@@ -141,8 +143,8 @@ public final class HoldfastLogins implements ApplicationContextAware {
         && SessionLogins.originOf(login) == login)) {
       throw new AccessDeniedException("a change of the password needs the person's own login");
     }
-    if (newPassword.isEmpty()) {
-      throw new IllegalArgumentException("the new password is empty");
+    if (!StringUtils.hasLength(oldPassword) || !StringUtils.hasLength(newPassword)) {
+      throw new BadCredentialsException("A password is empty");
     }
     HttpSession session = request.getSession(false);
     Credentials credentials = holdfast.credentials();

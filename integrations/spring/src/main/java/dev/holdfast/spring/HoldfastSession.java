@@ -68,6 +68,13 @@ public final class HoldfastSession implements Session {
     return hasNewInterval || hasNewRevision || !changed.isEmpty();
   }
 
+  /** Keeps an interval that this request has set. */
+  synchronized void resetInterval(Duration usual) {
+    if (!hasNewInterval) {
+      setMaxInactiveInterval(usual);
+    }
+  }
+
   synchronized boolean needsExtension() {
     Duration pause = SessionCollections.ttl(ttl(this), stored.owner()).dividedBy(EXTENSIONS_MAX);
     return getLastAccessedTime().isAfter(stored.accessTime().plus(pause));

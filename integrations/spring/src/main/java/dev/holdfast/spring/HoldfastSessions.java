@@ -197,6 +197,10 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     // Without a new login, no change of the principal takes a session out of its account's reach.
     String owner = person.map(HoldfastUser::getUsername).orElse(keepsKey ? old.owner() : REALM);
     boolean keepsOwner = old != null && old.owner().equals(owner);
+    if (old != null && !keepsOwner && !old.owner().equals(REALM)) {
+      // The next person has not asked to be remembered.
+      session.resetInterval(timeout);
+    }
     Duration ttl = SessionCollections.ttl(HoldfastSession.ttl(session), owner);
     Items items = collections.of(owner).expiringAfter(ttl);
     Transaction write = collections.holdfast().transaction();

@@ -117,6 +117,12 @@ class SetUpTest extends WithNode {
             "h.oneTimeTokens(sender)", http -> http.oneTimeTokenLogin(withDefaults()),
             "o.loginPage",
                 http -> configurerOf(http.formLogin(form -> form.loginPage("/in"))).oauth2Login(),
+            "userAuthoritiesMapper",
+                http ->
+                    configurerOf(
+                            http.oauth2Login(
+                                o -> o.userInfoEndpoint(u -> u.userAuthoritiesMapper(all -> all))))
+                        .oauth2Login(),
             "permitAll()", http -> configurerOf(http).secondFactor("/code"),
             "http.x509", http -> http.x509(withDefaults()));
     try (var issuer = new Issuer()) {

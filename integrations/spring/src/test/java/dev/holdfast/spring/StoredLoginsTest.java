@@ -99,6 +99,24 @@ class StoredLoginsTest extends WithNode {
   }
 
   @Test
+  void theNextPersonIsRememberedOnlyOnRequest() {
+    person("bob", BCRYPT);
+    HoldfastSession session = sessions.createSession();
+    for (Authentication next :
+        List.of(account("bob"), new TestingAuthenticationToken("boss", ""))) {
+      session.changeSessionId();
+      session.setMaxInactiveInterval(Duration.ofDays(30));
+      save(session, account("ada"));
+      assertEquals(
+          Duration.ofDays(30), sessions.findById(session.getId()).getMaxInactiveInterval());
+      session.changeSessionId();
+      save(session, next);
+      assertEquals(
+          Duration.ofHours(1), sessions.findById(session.getId()).getMaxInactiveInterval());
+    }
+  }
+
+  @Test
   void aBanReachesAnAccountInAGuestsItem() {
     HoldfastSession session = save(sessions.createSession(), account("ada"));
     byte[] stored =

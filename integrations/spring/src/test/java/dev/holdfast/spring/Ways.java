@@ -153,6 +153,7 @@ final class Ways {
     Site.Device phone = logIn(Way.OIDC, id);
     Site.Device thief = laptop.copy("SESSION");
     assertEquals("BadCredentialsException", laptop.post("/password", "old=wrong&next=stolen"));
+    assertEquals("BadCredentialsException", laptop.post("/password", "old=correct+horse"));
     assertEquals(
         "CompromisedPasswordException", laptop.post("/password", "old=correct+horse&next=leaked"));
     assertEquals("status 403", logIn(Way.TARGET_OF_A_SWITCH, id).post("/password", "old=a&next=b"));
