@@ -100,6 +100,14 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
         site.expect(&format!("settle {words}"), 0, "the row follows")
             .await;
     }
+    assert_settled(&site, &hash).await;
+    change(&site, &["account update 2 --display-name Later"]).await;
+    site.expect("back --accept 5", 0, "").await;
+    assert_eq!(site.sql("SELECT name FROM users WHERE id = 2"), "Later");
+}
+
+/// `hash` is that of row 2 before it was settled.
+async fn assert_settled(site: &Site, hash: &str) {
     assert_eq!(
         site.sql("SELECT (name, email, banned) FROM users WHERE id IN (2, 3, 4) ORDER BY id"),
         "(\"User 2\",user2@example.org,t)\n(New,new@example.org,t)\n(\"User 4\",user4@example.org,t)"
@@ -120,9 +128,6 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
         let account = site.holdfast(&format!("account get {id}"), 0, "banned").await;
         assert!(!account.contains("source_"), "{account}");
     }
-    change(&site, &["account update 2 --display-name Later"]).await;
-    site.expect("back --accept 5", 0, "").await;
-    assert_eq!(site.sql("SELECT name FROM users WHERE id = 2"), "Later");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
