@@ -207,14 +207,10 @@ async fn the_recipes_do_what_their_page_says() {
     let transaction = |heading| &recipe(heading)[recipe(heading).find("echo").unwrap()..];
     shell(&cluster, recipe("Recipes"), true).await;
 
-    prints(recipe("Sessions"), true, "ACTIVE").await;
-    for line in [
-        "item lookup sessions 5e88",
-        "item lookup sessions 9b71",
-        "item update mia sessions 9b71 --json 1",
-    ] {
-        assert_eq!(run(&cluster, line).await.code, Some(3), "{line}");
-    }
+    // `backup::sessions` begins and ends sessions. That needs a library.
+    prints(recipe("Sessions"), true, "SESSIONS").await;
+    let put = "holdfast item put mia sessions 5e88 --json 1";
+    prints(put, false, "SESSION_STAMP_MISSING").await;
 
     prints(recipe("A limit per address"), true, "1").await;
     let add = "holdfast item add - limits 203.0.113.7 9 --maximum 10";
