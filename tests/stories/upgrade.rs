@@ -117,16 +117,13 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), S
             rp_id: "example.com".to_owned(),
             ..Default::default()
         }),
-        4 => {
-            let set = [
-                "collection",
-                "set",
-                "upgraded",
-                "--secret",
-                "false",
-                "--output",
-                "json",
-            ];
+        4 | 6 => {
+            let rules = match level {
+                4 => "upgraded --secret false",
+                _ => "upgraded_sessions --sessions --default-ttl 30m",
+            };
+            let set = format!("collection set {rules} --output json");
+            let set: Vec<&str> = set.split(' ').collect();
             let output = cli::run(cluster, &set).await;
             return if output.code == Some(0) {
                 Ok(())
