@@ -30,7 +30,7 @@ pub(super) const AREAS: &[(&str, Group, &[&str])] = &[
     ("access", Accounts, &["an_operator_introduces_roles_without_an_outage"]),
     ("backup", Backups, &[
         "a_backup_becomes_a_new_cluster_with_the_same_state",
-        "a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password",
+        "sessions::a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password",
         "moments::a_moment_between_two_changes_is_restored",
         "stops::going_back_keeps_all_that_was_acknowledged_until_the_stop",
     ]),
