@@ -116,6 +116,13 @@ fn writes_until_it_is_full(disk: &Path) {
                     Err(error) => return error,
                 }
             }
+            // The next start must write what is not flushed. On tmpfs, this loop can get ahead of
+            // the flushes by more than the ballast. These rows are half of it.
+            if n % 512 == 511
+                && let Err(error) = engine.flush().await
+            {
+                return error;
+            }
         }
         unreachable!("a small disk becomes full")
     });
