@@ -43,7 +43,7 @@ pub(super) fn admit<V: View>(
     }
     let is_new = draft.item(key)?.is_none();
     if is_new {
-        // Whoever chooses the key has a token for it, also in a rotation.
+        // The caller chooses the key, so it knows the token. That is also true of a rotation.
         draft.need(Right::LetIn);
     }
     if let Some(stamp) = stamp {
