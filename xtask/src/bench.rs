@@ -9,6 +9,7 @@ use crate::{Failure, prerequisites, workspace};
 const USAGE: &str = "\
 cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench SCENARIO --help` builds the
                                           program, and lists its scenarios and options
+  day               a day's mix of logins and checks of sessions, beside PostgreSQL
   large             realistic accounts that do not fit into memory, beside PostgreSQL
   peers             Holdfast beside etcd, PostgreSQL and MongoDB
   days              what clients see while a leader dies, nodes restart or a disk is slow

@@ -7,6 +7,8 @@
 CREATE TABLE accounts (
     id      text PRIMARY KEY,
     version bigint NOT NULL DEFAULT 1,
+    state   smallint NOT NULL DEFAULT 1,
+    session_stamp integer NOT NULL DEFAULT 0,
     payload bytea NOT NULL,
     profile text, -- of a realistic account: JSON that the server neither checks nor parses
     created timestamptz NOT NULL DEFAULT now(),
@@ -23,17 +25,18 @@ CREATE TABLE identifiers (
 CREATE TABLE passwords (
     account_id text PRIMARY KEY,
     hash       text NOT NULL,
-    version    integer NOT NULL DEFAULT 1,
-    used       timestamptz
-) WITH (fillfactor = 95); -- room in each page, so that a login need not change the index
+    version    integer NOT NULL DEFAULT 1
+);
 
+-- All that a login changes is in one row. Each page has room, so that no index changes.
 CREATE TABLE logins (
     account_id text PRIMARY KEY,
     method     text NOT NULL,
     succeeded  timestamptz,
     failed     timestamptz,
+    password_used timestamptz,
     failures   integer NOT NULL DEFAULT 0
-) WITH (fillfactor = 95);
+) WITH (fillfactor = 90);
 
 CREATE TABLE requests (
     request_id uuid PRIMARY KEY,

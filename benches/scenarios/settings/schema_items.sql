@@ -1,7 +1,7 @@
 -- Tables with the features of Holdfast's items, beside those of schema_equivalent.sql. An item belongs to an account that
 -- exists, has an etag that never comes again, and expires. A collection counts its items, and has a limit.
 --
--- Left out in PostgreSQL's favour: the index and the job that remove expired items (but see expiry.sql), the check of the account's state, and
+-- Left out in PostgreSQL's favour: the index and the job that remove expired items, the check of the account's state, and
 -- the counts of items and bytes of the whole realm.
 CREATE SEQUENCE IF NOT EXISTS etags;
 

@@ -100,6 +100,10 @@ pub(crate) struct Cluster {
     pub(crate) filled: u64,
     /// Number of accounts that have had their first login.
     pub(crate) logged_in: u64,
+    /// Number of sessions that outlast all loads.
+    pub(crate) dormant_sessions: u64,
+    /// How long a new session lasts, once that is short.
+    pub(crate) session_lifetime: Option<Duration>,
 }
 
 impl Cluster {
@@ -147,6 +151,8 @@ impl Cluster {
             last_seed: 1,
             filled: 0,
             logged_in: 0,
+            dormant_sessions: 0,
+            session_lifetime: None,
         };
         cluster.found()?;
         Ok(cluster)
@@ -173,7 +179,7 @@ impl Cluster {
     pub(crate) fn clear(&mut self) -> Result<()> {
         self.end();
         self.filled = 0;
-        self.logged_in = 0;
+        (self.logged_in, self.dormant_sessions, self.session_lifetime) = (0, 0, None);
         self.site.replicas.clear();
         for id in 1..=std::mem::take(&mut self.nodes) {
             fs::remove_dir_all(self.site.node(id).data_dir())?;

@@ -34,6 +34,9 @@ pub(crate) enum Figure {
     Ratio,
     P50,
     P99,
+    P99OfChecks,
+    /// Sessions that have ended and still have a row, at the end of a load.
+    ExpiredRows,
     Slowest,
     WriteGap,
     /// Operations that failed, or that were due but never started.
@@ -96,6 +99,8 @@ impl Figure {
             Figure::Ratio => "ratio",
             Figure::P50 => "median, ms",
             Figure::P99 => "99th percentile, ms",
+            Figure::P99OfChecks => "99th percentile of checks, ms",
+            Figure::ExpiredRows => "expired rows",
             Figure::Slowest => "slowest, ms",
             Figure::WriteGap => "longest time without a write, ms",
             Figure::Errors => "errors",

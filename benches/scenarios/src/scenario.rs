@@ -19,7 +19,7 @@ use crate::steps::Step;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
-const BUILT_IN: [(&str, &str); 13] = [
+const BUILT_IN: [(&str, &str); 14] = [
     ("peers", include_str!("../scenarios/peers.toml")),
     ("days", include_str!("../scenarios/days.toml")),
     ("growth", include_str!("../scenarios/growth.toml")),
@@ -33,6 +33,7 @@ const BUILT_IN: [(&str, &str); 13] = [
     ("restore", include_str!("../scenarios/restore.toml")),
     ("undo", include_str!("../scenarios/undo.toml")),
     ("ycsb", include_str!("../scenarios/ycsb.toml")),
+    ("day", include_str!("../scenarios/day.toml")),
 ];
 
 /// The measurements of one command.
@@ -91,6 +92,11 @@ pub(crate) struct Tuning {
     pub(crate) nodes: u64,
     /// Holdfast's memory budget, and PostgreSQL's shared buffers. etcd has no limit.
     pub(crate) memory_mib: u64,
+    /// The share of that memory which PostgreSQL gets as shared buffers.
+    pub(crate) buffers_percent: u64,
+    /// Size of PostgreSQL's pool, unless there are more readers. With more than the default, the
+    /// cost of the server's processes outweighs the gain from larger group commits.
+    pub(crate) connections: usize,
     /// Number of PostgreSQL's connections that may read concurrently. The default is the fastest on
     /// two cores with all data in memory. A slow disk needs more.
     pub(crate) readers: usize,
@@ -107,6 +113,8 @@ impl Default for Tuning {
         Tuning {
             nodes: 3,
             memory_mib: 1024,
+            buffers_percent: 100,
+            connections: 64,
             readers: 8,
             root_key: true,
             compress: true,

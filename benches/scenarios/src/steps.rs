@@ -10,6 +10,7 @@ mod batches;
 mod bulk;
 mod command;
 mod each;
+mod expiry;
 mod feed;
 mod from_file;
 mod load;
@@ -62,6 +63,8 @@ pub(crate) enum Step {
     FillItems { row: Option<String>, items: Items },
     /// Records a first login of all accounts, or of this share. Whole logins then use only these.
     FirstLogins { row: Option<String>, share: Option<f64> },
+    /// Gives each account of `first-logins` a session that outlasts all loads.
+    DormantSessions {},
     /// Lets sessions and request records expire after this time. It follows `first-logins`.
     ShortLives { seconds: u64 },
     /// Measures bulk work of Holdfast and a load, each alone and beside the other.
@@ -369,6 +372,7 @@ impl<'a> Turn<'a> {
             Step::Move { changes_per_second } => self.move_shop(*changes_per_second)?,
             Step::FillItems { row, items } => self.fill_items(row.as_deref(), *items)?,
             Step::FirstLogins { row, share } => self.first_logins(row.as_deref(), share.unwrap_or(1.0))?,
+            Step::DormantSessions {} => self.dormant_sessions()?,
             Step::ShortLives { seconds } => self.shorten_lives(Duration::from_secs(*seconds))?,
             Step::Bulk(bulk) => self.bulk(bulk)?,
             Step::Archive {} => self.archive()?,
@@ -437,17 +441,6 @@ impl<'a> Turn<'a> {
             .context("`wait` belongs in the `during` of a load")?;
         sleep(self.part.length().mul_f64(until).saturating_sub(began.elapsed()));
         Ok(())
-    }
-
-    fn shorten_lives(&self, lifetime: Duration) -> Result<()> {
-        ensure!(
-            self.cluster.logged_in > 0,
-            "`short-lives` needs the step `first-logins`"
-        );
-        self.cluster
-            .site
-            .system
-            .shorten_lives(&self.cluster.site, lifetime)
     }
 
     fn uncache(&self) -> Result<()> {
@@ -521,11 +514,7 @@ impl<'a> Turn<'a> {
             Some(Beside::Size {}) => self.watch_disk()?,
             Some(Beside::Expiry {}) => Task::start(move |signals| {
                 signals.begin();
-                while !signals.must_stop() {
-                    site.system.expire(&site)?;
-                    sleep(Duration::from_secs(1));
-                }
-                Ok(0)
+                site.system.expire(&site, signals).map(|()| 0)
             }),
             Some(Beside::Load(load)) => self.endless_load(load)?,
             Some(Beside::Holdfast { command }) => command::again_and_again(site, command.clone()),

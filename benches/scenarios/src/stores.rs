@@ -22,6 +22,10 @@ use serde::{Deserialize, Deserializer};
 
 use crate::cluster::Site;
 use crate::steps::job::{Done, Job};
+use crate::task::Signals;
+
+/// The shortest time for which Holdfast keeps the records of requests.
+const REQUEST_WINDOW_MIN: Duration = Duration::from_secs(60);
 
 /// All stores.
 static ALL: [&dyn System; 6] = [
@@ -82,15 +86,20 @@ pub(crate) trait System: Debug + Sync {
         bail!("its driver has no items")
     }
 
-    /// Makes new sessions and all request records expire after this time. It follows the first
-    /// logins.
+    /// Makes new sessions expire after this time, and request records too, or after
+    /// [`REQUEST_WINDOW_MIN`]. It follows the first logins.
     fn shorten_lives(&self, _site: &Site, _lifetime: Duration) -> Result<()> {
         bail!("its driver has no sessions")
     }
 
-    /// Deletes what has expired, if the store does not do that by itself.
-    fn expire(&self, _site: &Site) -> Result<()> {
+    /// Deletes what expires until it is stopped, if the store does not do that by itself.
+    fn expire(&self, _site: &Site, _signals: &Signals) -> Result<()> {
         Ok(())
+    }
+
+    /// The number of sessions that have a row, even if they have expired.
+    fn stored_sessions(&self, _site: &Site) -> Result<u64> {
+        bail!("its driver has no sessions")
     }
 
     /// Writes what is only in memory and in the log to the data files, if the store would otherwise

@@ -34,6 +34,8 @@ pub(crate) struct Used {
     pub(crate) switches: Option<u64>,
     /// The mean memory of the nodes at the end of a load, while its connections are open.
     pub(crate) memory_bytes: Option<u64>,
+    /// The sessions that have a row at the end of a load, if some have expired during it.
+    pub(crate) sessions: Option<u64>,
 }
 
 /// Reads what some nodes have used.

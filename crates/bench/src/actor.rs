@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::plan::Plan;
+use crate::record::Population;
 use crate::tally::Tally;
 use crate::target::{Change, Class, Existing, Failure, Found, Login, Session, Updated};
+use crate::visits::{self, Visits};
 use crate::workload::{FIRST_VERSION, Keys, Operation};
 
 /// Maximum number of attempts at one update. Many conflicts in a row are normal if all clients
@@ -25,6 +27,8 @@ pub(crate) struct World {
     pub(crate) plan: Plan,
     keys: Keys,
     versions: Versions,
+    /// `None`: sessions outlast the run.
+    pub(crate) visits: Option<Visits>,
 }
 
 impl World {
@@ -37,8 +41,17 @@ impl World {
         World {
             keys: Keys::new(plan.distribution, plan.accounts),
             versions: Versions::new(known as usize),
+            visits: plan
+                .session_lifetime
+                .map(|lifetime| Visits::new(lifetime, plan.accounts)),
             plan,
         }
+    }
+
+    /// The sessions, and their lifetime.
+    fn visits(&self) -> Result<(&Visits, Duration), Failure> {
+        let both = self.visits.as_ref().zip(self.plan.session_lifetime);
+        both.ok_or_else(|| Failure::new(Class::Unsupported, "a day needs sessions with a short life"))
     }
 }
 
@@ -97,8 +110,11 @@ impl<S: Session> Actor<S> {
             Operation::GatheredCreate => self.create(true).await.map(|()| 1),
             Operation::Update => self.update(&mut tally.conflicts).await.map(|()| 1),
             Operation::Overwrite => self.overwrite().await.map(|()| 1),
-            Operation::Get => self.get(false).await.map(|()| 1),
-            Operation::GatheredGet => self.get(true).await.map(|()| 1),
+            Operation::Get | Operation::GatheredGet | Operation::UsualGet => {
+                self.get(operation).await.map(|()| 1)
+            }
+            Operation::Check => self.check().await.map(|()| 1),
+            Operation::Extend => self.extend().await.map(|()| 1),
             Operation::Lookup => self.lookup().await.map(|()| 1),
             Operation::LookupAbsent => {
                 let number = self.new_number();
@@ -165,13 +181,13 @@ impl<S: Session> Actor<S> {
         self.session.overwrite(&id, payload).await
     }
 
-    async fn get(&mut self, gathered: bool) -> Result<(), Failure> {
+    async fn get(&mut self, how: Operation) -> Result<(), Failure> {
         let number = self.world.keys.next(&mut self.random);
         let id = self.world.plan.population.id(number);
-        let found = if gathered {
-            self.session.gathered_get(&id).await?
-        } else {
-            self.session.get(&id).await?
+        let found = match how {
+            Operation::GatheredGet => self.session.gathered_get(&id).await?,
+            Operation::UsualGet => self.session.usual_get(&id).await?,
+            _ => self.session.get(&id).await?,
         };
         let version = judge(found, &id, self.world.plan.population.payload_bytes)?;
         self.world.versions.saw(number, version);
@@ -219,25 +235,41 @@ impl<S: Session> Actor<S> {
     }
 
     async fn login(&mut self, is_gathered: bool) -> Result<(), Failure> {
-        let population = self.world.plan.population;
         let number = self.world.keys.next(&mut self.random);
-        let id = population.id(number);
-        let mut session_value = vec![0; SESSION_BYTES];
-        self.random.fill(session_value.as_mut_slice());
-        let login = Login {
-            email: population.email(number),
-            session_key: format!("{:032x}", self.random.random::<u128>()),
-            session_value,
-            is_gathered,
-        };
-        match self.session.login(login).await? {
+        let (key, began) = (self.random.random(), Instant::now());
+        let login = new_login(self.world.plan.population, number, key, &mut self.random);
+        log_in(
+            &mut self.session,
+            self.world.plan.population.id(number),
+            Login { is_gathered, ..login },
+        )
+        .await?;
+        if let Some(visits) = &self.world.visits {
+            visits.add(number, key, began);
+        }
+        Ok(())
+    }
+
+    async fn check(&mut self) -> Result<(), Failure> {
+        let visit = self.world.visits()?.0.any(&mut self.random, Instant::now());
+        let id = self.world.plan.population.id(visit.account);
+        match self.session.check_session(&visit.key).await? {
             Some(found) if found == id => Ok(()),
             Some(found) => Err(mixed_up(&found, &id)),
-            None => {
-                let what = format!("{id} has never logged in; use --prepare with this workload");
-                Err(Failure::new(Class::Missing, what))
-            }
+            None => Err(missing(&format!("a session of {id}"))),
         }
+    }
+
+    async fn extend(&mut self) -> Result<(), Failure> {
+        let ((visits, lifetime), began) = (self.world.visits()?, Instant::now());
+        let Some(visit) = visits.recent(&mut self.random, began) else {
+            return self.login(true).await;
+        };
+        if !self.session.extend_session(&visit.key, lifetime).await? {
+            return Err(missing("a session to extend"));
+        }
+        visits.extend(&visit, began);
+        Ok(())
     }
 
     async fn search(&mut self) -> Result<(), Failure> {
@@ -288,6 +320,30 @@ impl<S: Session> Actor<S> {
         let number = plan.first_new + self.client + self.created * plan.clients as u64;
         self.created += 1;
         number
+    }
+}
+
+/// A gathered login to the account with this number, whose session gets this key.
+pub(crate) fn new_login(population: Population, number: u64, key: u128, random: &mut StdRng) -> Login {
+    let mut session_value = vec![0; SESSION_BYTES];
+    random.fill(session_value.as_mut_slice());
+    Login {
+        email: population.email(number),
+        session_key: visits::key_text(key),
+        session_value,
+        is_gathered: true,
+    }
+}
+
+/// Logs in, and checks that it was to this account.
+pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login) -> Result<(), Failure> {
+    match session.login(login).await? {
+        Some(found) if found == id => Ok(()),
+        Some(found) => Err(mixed_up(&found, &id)),
+        None => {
+            let what = format!("{id} has never logged in; use --prepare with this workload");
+            Err(Failure::new(Class::Missing, what))
+        }
     }
 }
 

@@ -7,9 +7,11 @@
 mod logins;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, Gather, ImportEvent, ImportOptions, new_request_id, v1};
 
+use self::logins::Sessions;
 use crate::messages::{self, failure, found};
 use crate::record::Record;
 use crate::target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
@@ -20,10 +22,9 @@ pub struct Holdfast {
     /// One per entry of `clients`. Each combines the gathered calls of several sessions into
     /// batches.
     gathers: Vec<Gather>,
-    /// The same for the calls of logins.
-    gathering: Vec<Client>,
     parent: String,
     options: CallOptions,
+    sessions: Sessions,
 }
 
 impl Holdfast {
@@ -37,11 +38,17 @@ impl Holdfast {
         let gather = |client: &Client| client.gather(parent.clone(), options.clone());
         Holdfast {
             gathers: clients.iter().map(gather).collect(),
-            gathering: clients.iter().map(Client::gathering).collect(),
             clients,
             parent,
             options,
+            sessions: Sessions::Plain,
         }
+    }
+
+    /// Makes logins use a collection that is declared with `sessions`.
+    pub fn with_real_sessions(self) -> Self {
+        let sessions = Sessions::Real;
+        Holdfast { sessions, ..self }
     }
 }
 
@@ -64,9 +71,9 @@ impl Store for Holdfast {
         let mut session = HoldfastSession {
             client: self.clients[which].clone(),
             gather: self.gathers[which].clone(),
-            gathering: self.gathering[which].clone(),
             parent: self.parent.clone(),
             options: self.options.clone(),
+            sessions: self.sessions,
         };
         // This read opens the connection and finds the leader.
         session.get("bench-nobody").await?;
@@ -74,7 +81,8 @@ impl Store for Holdfast {
     }
 
     async fn declare_sessions(&self) -> Result<(), Failure> {
-        logins::declare_sessions(&self.clients[0], &self.parent, &self.options)
+        self.sessions
+            .declare(&self.clients[0], &self.parent, &self.options)
             .await
             .map_err(failure)
     }
@@ -84,9 +92,9 @@ impl Store for Holdfast {
 pub struct HoldfastSession {
     client: Client,
     gather: Gather,
-    gathering: Client,
     parent: String,
     options: CallOptions,
+    sessions: Sessions,
 }
 
 impl Session for HoldfastSession {
@@ -134,24 +142,33 @@ impl Session for HoldfastSession {
         messages::login_found(self.client.get_login_record(request, &self.options).await)
     }
 
-    async fn gathered_login_record(&mut self, email: &str) -> Result<Option<String>, Failure> {
-        let request = messages::login_record(&self.parent, email);
-        messages::login_found(self.gathering.get_login_record(request, &self.options).await)
-    }
-
     async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
-        let client = if login.is_gathered {
-            &self.gathering
-        } else {
-            &self.client
-        };
-        Box::pin(logins::whole(client, &self.parent, login, &self.options))
+        let client = &self.client;
+        Box::pin(self.sessions.log_in(client, &self.parent, login, &self.options))
             .await
             .map_err(failure)
     }
 
+    async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
+        let found = self
+            .sessions
+            .check(&self.client, &self.parent, key, &self.options);
+        found.await.map_err(failure)
+    }
+
+    async fn extend_session(&mut self, key: &str, lifetime: Duration) -> Result<bool, Failure> {
+        let done = self
+            .sessions
+            .extend(&self.client, &self.parent, (key, lifetime), &self.options);
+        done.await.map_err(failure)
+    }
+
+    async fn usual_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
+        self.get(id).await
+    }
+
     async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
-        logins::first(&self.gathering, &self.parent, ids, &self.options)
+        logins::first(&self.client, &self.parent, ids, &self.options)
             .await
             .map_err(failure)
     }

@@ -8,6 +8,7 @@
 //! - `profile`: the fields of realistic accounts, made from `names`;
 //! - `line`: realistic accounts as lines of a file;
 //! - `workload`: which operations clients run, and how often they use each account;
+//! - `visits`: the sessions of a day, and which of them a request brings;
 //! - `plan`: the options of a run, shared by the command lines of all drivers;
 //! - `pace`: when operations start, in a closed or an open loop, with the precise timers of
 //!   `timer`;
@@ -18,8 +19,8 @@
 //! - `run`: connects the clients, starts them together and adds up their results;
 //! - `measurement`: the result, as JSON and as a table.
 //!
-//! Clients never wait for each other. They share only atomic counters: the open loop's next
-//! operation, the newest version of each account, and the latencies for each second. Each result
+//! No client waits for another's call. They share the open loop's next operation, the newest
+//! version of each account, a day's sessions, and the latencies for each second. Each result
 //! includes the generator's own CPU time. If that is close to what its threads can provide, the
 //! generator was the bottleneck rather than the store, and the table says so.
 //!
@@ -42,6 +43,7 @@ mod seconds;
 mod tally;
 mod target;
 mod timer;
+mod visits;
 mod workload;
 
 pub use holdfast::{Holdfast, HoldfastSession};
@@ -50,6 +52,6 @@ pub use measurement::{Errors, Generator, Latency, Measurement, Prepared, Window}
 pub use plan::{Load, Options, Plan};
 pub use profile::Profile;
 pub use record::{Population, Record, Shape};
-pub use run::{Ended, Progress, Stage, prepare, prepare_logins, run, run_traced};
+pub use run::{Ended, Progress, Stage, prepare, prepare_logins, prepare_sessions, run, run_traced};
 pub use target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
 pub use workload::{Distribution, Workload};

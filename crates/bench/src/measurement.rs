@@ -61,6 +61,9 @@ pub struct Measurement {
     pub conflicts: u64,
     /// Operations of an open loop that were due, but still waited for a free client at the end.
     pub never_begun: u64,
+    /// How many of the run's sessions exist at its end. `None`: they all outlast it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub live_sessions: Option<u64>,
     /// The longest time without a successful read, in milliseconds. `None` if there was no read.
     pub longest_without_read_ms: Option<u64>,
     /// The longest time without a successful write, in milliseconds. `None` if there was no write.
@@ -151,6 +154,7 @@ impl Measurement {
         let which = match self.distribution {
             Distribution::Uniform => "uniform",
             Distribution::Zipf => "Zipf 0.99",
+            Distribution::Skewed => "skewed",
         };
         let mut line = |entry: std::fmt::Arguments<'_>| {
             // Writing to a string cannot fail.

@@ -66,6 +66,10 @@ pub struct Options {
     /// run has used.
     #[arg(long, value_name = "N")]
     pub first_new: Option<u64>,
+
+    /// How long the store keeps a new session.
+    #[arg(skip)]
+    pub session_lifetime: Option<Duration>,
 }
 
 /// When operations start.
@@ -104,6 +108,8 @@ pub struct Plan {
     pub warm_up: Duration,
     /// Length of the measurement.
     pub measured: Duration,
+    /// How long the store keeps a new session, if that is shorter than the run.
+    pub session_lifetime: Option<Duration>,
 }
 
 impl Options {
@@ -133,6 +139,7 @@ impl Options {
             batch: self.batch as usize,
             warm_up: self.warm_up,
             measured: self.seconds,
+            session_lifetime: self.session_lifetime,
         })
     }
 }

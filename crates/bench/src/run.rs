@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
-use crate::actor::{Actor, World, judge};
+use crate::actor::{Actor, World, judge, log_in, new_login};
 use crate::measurement::{Generator, Measurement, Prepared};
 use crate::pace::{Pace, Schedule, Span};
 use crate::plan::{Load, Options, Plan};
@@ -17,6 +19,7 @@ use crate::record::Population;
 use crate::seconds::Seconds;
 use crate::tally::Tally;
 use crate::target::{Class, Existing, Failure, Session, Store};
+use crate::visits::dormant_key;
 use crate::workload::Workload;
 
 /// How long operations may continue after the end of the run. Longer than the deadline of any
@@ -102,10 +105,48 @@ pub async fn prepare_logins<S: Store>(
     in_batches(Preparation::Logins, store, options, numbers, watch).await
 }
 
+/// Gives each of these accounts, which have logged in before, a session that outlasts all runs.
+pub async fn prepare_sessions<S: Store>(
+    store: &S,
+    options: &Options,
+    numbers: Range<u64>,
+) -> Result<Prepared, Failure> {
+    in_batches(Preparation::Sessions, store, options, numbers, |_| {}).await
+}
+
 #[derive(Clone, Copy)]
 enum Preparation {
     Accounts,
     Logins,
+    Sessions,
+}
+
+impl Preparation {
+    async fn apply(
+        self,
+        session: &mut impl Session,
+        population: Population,
+        numbers: Range<u64>,
+    ) -> Result<(), Failure> {
+        match self {
+            Preparation::Accounts => {
+                let records = numbers.map(|number| population.record(number)).collect();
+                session.import(records, Existing::Keep).await
+            }
+            Preparation::Logins => {
+                let ids = numbers.map(|number| population.id(number)).collect();
+                session.first_logins(ids).await
+            }
+            Preparation::Sessions => {
+                let mut random = StdRng::seed_from_u64(numbers.start);
+                for number in numbers {
+                    let login = new_login(population, number, dormant_key(number), &mut random);
+                    log_in(session, population.id(number), login).await?;
+                }
+                Ok(())
+            }
+        }
+    }
 }
 
 async fn in_batches<S: Store>(
@@ -122,7 +163,12 @@ async fn in_batches<S: Store>(
     let next = Arc::new(AtomicU64::new(numbers.start));
     let done = Arc::new(AtomicU64::new(numbers.start));
     let mut clients = JoinSet::new();
-    for client in 0..PREPARING_MAX.min(options.clients as usize) {
+    let at_once = match preparation {
+        // Each of these clients makes one call at a time.
+        Preparation::Sessions => options.clients as usize,
+        _ => PREPARING_MAX.min(options.clients as usize),
+    };
+    for client in 0..at_once {
         let mut session = store.session(client).await?;
         let (next, done) = (next.clone(), done.clone());
         clients.spawn(async move {
@@ -132,16 +178,7 @@ async fn in_batches<S: Store>(
                     return Ok::<_, Failure>(());
                 }
                 let end = (first + batch).min(accounts);
-                match preparation {
-                    Preparation::Accounts => {
-                        let records = (first..end).map(|number| population.record(number)).collect();
-                        session.import(records, Existing::Keep).await?;
-                    }
-                    Preparation::Logins => {
-                        let ids = (first..end).map(|number| population.id(number)).collect();
-                        session.first_logins(ids).await?;
-                    }
-                }
+                preparation.apply(&mut session, population, first..end).await?;
                 done.fetch_add(end - first, Ordering::Relaxed);
             }
         });
@@ -232,7 +269,10 @@ pub async fn run_traced<S: Store>(
         total.never_begun(due);
         never_begun += u64::from(due >= span.measured);
     }
-    Ok(measurement(store, plan, (&total, &seconds), never_begun, cpu))
+    Ok(Measurement {
+        live_sessions: world.visits.as_ref().map(|visits| visits.live(span.end)),
+        ..measurement(store, plan, (&total, &seconds), never_begun, cpu)
+    })
 }
 
 /// The times of a run that starts now.
@@ -368,6 +408,7 @@ fn measurement<S: Store>(
         errors_by_class: total.errors().clone(),
         conflicts: total.conflicts,
         never_begun,
+        live_sessions: None,
         longest_without_read_ms: without_read.map(|gap| gap.as_millis() as u64),
         longest_without_write_ms: without_write.map(|gap| gap.as_millis() as u64),
         generator: Generator {

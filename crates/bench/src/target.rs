@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +93,29 @@ pub trait Session: Send + 'static {
     fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<String>, Failure>> + Send {
         let what = format!("this store cannot record a login of {}", login.email);
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
+    }
+
+    /// Returns the id of the account that has this session, unless it has ended. The driver may
+    /// combine the calls of all clients. By default, the store cannot do this.
+    fn check_session(&mut self, key: &str) -> impl Future<Output = Result<Option<String>, Failure>> + Send {
+        let what = format!("this store cannot check the session {key}");
+        std::future::ready(Err(Failure::new(Class::Unsupported, what)))
+    }
+
+    /// Lets a session last for this long from now, in the same way. Returns `false` if it has
+    /// ended. By default, the store cannot do this.
+    fn extend_session(
+        &mut self,
+        key: &str,
+        lifetime: Duration,
+    ) -> impl Future<Output = Result<bool, Failure>> + Send {
+        let what = format!("this store cannot let the session {key} last for {lifetime:?}");
+        std::future::ready(Err(Failure::new(Class::Unsupported, what)))
+    }
+
+    /// Like [`Session::get`], on the way that checks of sessions take.
+    fn usual_get(&mut self, id: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
+        self.gathered_get(id)
     }
 
     /// Records a login long ago for each of these accounts, in the fastest way. By default, the

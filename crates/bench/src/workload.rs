@@ -43,6 +43,30 @@ pub enum Workload {
     GatheredLogin,
     /// Reads of login records that the client library may combine into batches.
     GatheredLoginRecord,
+    /// For each login, 30 checks of sessions, 3 extensions, 3 gets, 0.1 updates and 0.02 sign-ups.
+    /// It needs a realm whose sessions have a short life, so only scenarios can choose it.
+    #[value(skip)]
+    Day,
+}
+
+/// The operations of [`Workload::Day`], and how many there are for a hundred logins.
+const DAY: [(Operation, u32); 6] = [
+    (Operation::Check, 3_000),
+    (Operation::Extend, 300),
+    (Operation::UsualGet, 300),
+    (Operation::GatheredLogin, 100),
+    (Operation::Overwrite, 10),
+    (Operation::SignUp, 2),
+];
+
+fn of_the_day(random: &mut StdRng) -> Operation {
+    let mut left = random.random_range(0..DAY.iter().map(|(_, count)| count).sum::<u32>());
+    let chosen = DAY.into_iter().find(|(_, count)| {
+        let is_chosen = left < *count;
+        left = left.saturating_sub(*count);
+        is_chosen
+    });
+    chosen.expect("the number is less than the sum").0
 }
 
 /// The version of an account that has never been updated.
@@ -69,10 +93,13 @@ pub(crate) enum Operation {
     Login,
     GatheredLogin,
     GatheredLoginRecord,
+    Check,
+    Extend,
+    UsualGet,
 }
 
 impl Operation {
-    pub(crate) const ALL: [Operation; 15] = [
+    pub(crate) const ALL: [Operation; 18] = [
         Operation::Create,
         Operation::Update,
         Operation::Overwrite,
@@ -88,6 +115,9 @@ impl Operation {
         Operation::Login,
         Operation::GatheredLogin,
         Operation::GatheredLoginRecord,
+        Operation::Check,
+        Operation::Extend,
+        Operation::UsualGet,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -107,6 +137,9 @@ impl Operation {
             Operation::Login => "login",
             Operation::GatheredLogin => "gathered_login",
             Operation::GatheredLoginRecord => "gathered_login_record",
+            Operation::Check => "check",
+            Operation::Extend => "extend",
+            Operation::UsualGet => "usual_get",
         }
     }
 
@@ -123,6 +156,7 @@ impl Operation {
                 | Operation::GatheredCreate
                 | Operation::Login
                 | Operation::GatheredLogin
+                | Operation::Extend
         )
     }
 }
@@ -147,6 +181,7 @@ impl Workload {
             Workload::Login => "login",
             Workload::GatheredLogin => "gathered-login",
             Workload::GatheredLoginRecord => "gathered-login-record",
+            Workload::Day => "day",
         }
     }
 
@@ -160,7 +195,7 @@ impl Workload {
 
     /// Whether the workload needs accounts that have logged in before.
     pub fn needs_logins(self) -> bool {
-        matches!(self, Workload::Login | Workload::GatheredLogin)
+        matches!(self, Workload::Login | Workload::GatheredLogin | Workload::Day)
     }
 
     /// The operations of the workload's clients, including the parts of sign-ups.
@@ -187,6 +222,8 @@ impl Workload {
             Workload::Login => &[Operation::Login],
             Workload::GatheredLogin => &[Operation::GatheredLogin],
             Workload::GatheredLoginRecord => &[Operation::GatheredLoginRecord],
+            // The histograms of its rare operations grow when they are needed.
+            Workload::Day => &[Operation::Check, Operation::Extend, Operation::UsualGet],
         }
     }
 
@@ -211,6 +248,7 @@ impl Workload {
             Workload::Login => Operation::Login,
             Workload::GatheredLogin => Operation::GatheredLogin,
             Workload::GatheredLoginRecord => Operation::GatheredLoginRecord,
+            Workload::Day => of_the_day(random),
         }
     }
 }
@@ -225,6 +263,9 @@ pub enum Distribution {
     /// Zipf's law with exponent 0.99, as in YCSB: of a million accounts, the most popular gets
     /// about 7 % of all requests.
     Zipf,
+    /// A hundredth of the accounts gets a tenth of the requests, and a tenth gets a third.
+    #[value(skip)]
+    Skewed,
 }
 
 /// Chooses accounts at random.
@@ -232,6 +273,7 @@ pub enum Distribution {
 pub(crate) enum Keys {
     Uniform { accounts: u64 },
     Zipf { ranks: Zipf<f64> },
+    Skewed { accounts: u64 },
 }
 
 impl Keys {
@@ -239,6 +281,7 @@ impl Keys {
     pub(crate) fn new(distribution: Distribution, accounts: u64) -> Self {
         match distribution {
             Distribution::Uniform => Keys::Uniform { accounts },
+            Distribution::Skewed => Keys::Skewed { accounts },
             Distribution::Zipf => Keys::Zipf {
                 ranks: Zipf::new(accounts as f64, 0.99)
                     .expect("there is at least one account, and the exponent is positive"),
@@ -251,6 +294,7 @@ impl Keys {
     pub(crate) fn next(&self, random: &mut StdRng) -> u64 {
         match self {
             Keys::Uniform { accounts } => random.random_range(0..*accounts),
+            Keys::Skewed { accounts } => (*accounts as f64 * random.random::<f64>().powi(2)) as u64,
             // Ranks start at 1.
             Keys::Zipf { ranks } => ranks.sample(random) as u64 - 1,
         }
@@ -310,6 +354,22 @@ mod tests {
             let seen = updates as f64 / 20_000.0;
             assert!((seen - share).abs() < 0.01, "{workload:?}: {seen}");
         }
+    }
+
+    #[test]
+    fn a_day_has_the_documented_mix_and_skew() {
+        let mut random = StdRng::seed_from_u64(1);
+        let day = Vec::from_iter((0..371_200).map(|_| Workload::Day.next(&mut random)));
+        for (operation, for_100_logins) in DAY {
+            let seen = day.iter().filter(|one| **one == operation).count() as f64;
+            let expected = f64::from(for_100_logins * 100);
+            assert!(
+                (seen - expected).abs() < 5.0 * expected.sqrt(),
+                "{operation:?}: {seen}"
+            );
+        }
+        let skewed = counts(Distribution::Skewed, 100, 100_000);
+        assert!((9_500..10_500).contains(&skewed[0]), "{skewed:?}");
     }
 
     #[test]

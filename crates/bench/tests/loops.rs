@@ -236,6 +236,7 @@ async fn every_workload_runs_without_errors_against_a_correct_store() {
                 Workload::Login => &["login"],
                 Workload::GatheredLogin => &["gathered_login"],
                 Workload::GatheredLoginRecord => &["gathered_login_record"],
+                Workload::Day => unreachable!("the command line cannot choose it"),
             };
             assert_eq!(parts, expected, "{args}");
 

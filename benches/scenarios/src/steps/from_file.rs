@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_bench::Population;
+use holdfast_bench::{Population, Record};
 use holdfast_local::{Endpoint, client_command};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -24,7 +24,7 @@ use crate::stores::postgres::copy::{self, Indexes, Prepared};
 use crate::task::{POLL, Task, at_once, per_core};
 use crate::usage::peak_memory_bytes;
 
-const INPUT: &str = "first-accounts.jsonl";
+const INPUT: &str = "first-accounts";
 /// How much a thread collects before it writes to the input.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Time between two readings of PostgreSQL's memory. Each takes CPU time from the server.
@@ -37,6 +37,10 @@ pub(crate) enum Way {
     /// `holdfast load`. The node starts afterwards.
     Load,
     LoadOnOneCore,
+    /// The same with only the ID, the email and the user name of each account, from JSON Lines.
+    LeanLoad,
+    /// The same from another program's CSV.
+    LeanLoadOfCsv,
     /// `holdfast import`.
     Import,
     /// `COPY`, into a PostgreSQL that runs only for this step. Holdfast is empty afterwards.
@@ -74,11 +78,12 @@ impl Turn<'_> {
         let command = match way {
             Way::Copy(indexes) => return self.copy_to_postgres(row, population, indexes),
             Way::Import => holdfast::command(site, &import),
-            Way::Load => holdfast::command(site, &load),
+            Way::Load | Way::LeanLoad => holdfast::command(site, &load),
+            Way::LeanLoadOfCsv => holdfast::command(site, &format!("{load} --from csv")),
             Way::LoadOnOneCore => on_one_core(site, &load)?,
         };
         let input = site.home.join(INPUT);
-        write_lines(&input, population, accounts)?;
+        write_lines(&input, population, accounts, way)?;
         self.measure_command(row, command)?;
         fs::remove_file(input)?;
         if way != Way::Import {
@@ -144,12 +149,15 @@ impl Turn<'_> {
 }
 
 /// The order of the lines varies, which does not matter: all keys are scattered anyway.
-fn write_lines(path: &Path, population: Population, accounts: u64) -> Result<()> {
+fn write_lines(path: &Path, population: Population, accounts: u64, way: Way) -> Result<()> {
     let file = Mutex::new(File::create(path)?);
+    if way == Way::LeanLoadOfCsv {
+        file.lock().write_all(b"id,email,username\n")?;
+    }
     at_once(&per_core(accounts)?, |numbers| {
         let mut chunk = String::new();
         for number in numbers.clone() {
-            let line = population.record(number).json_line();
+            let line = line_of(&population.record(number), way);
             chunk.push_str(&line.context("`from-file` needs realistic accounts")?);
             if chunk.len() >= CHUNK_BYTES || number + 1 == numbers.end {
                 file.lock().write_all(chunk.as_bytes())?;
@@ -159,6 +167,24 @@ fn write_lines(path: &Path, population: Population, accounts: u64) -> Result<()>
         Ok(())
     })?;
     Ok(file.into_inner().sync_all()?)
+}
+
+fn line_of(record: &Record, way: Way) -> Option<String> {
+    let Record {
+        id, email, username, ..
+    } = record;
+    let identifier = |kind, value| serde_json::json!({ "kind": kind, "value": value });
+    match way {
+        Way::LeanLoad => {
+            let identifiers = [identifier("email", email), identifier("username", username)];
+            Some(format!(
+                "{}\n",
+                serde_json::json!({ "account_id": id, "identifiers": identifiers })
+            ))
+        }
+        Way::LeanLoadOfCsv => Some(format!("{id},{email},{username}\n")),
+        _ => record.json_line(),
+    }
 }
 
 /// A command of `holdfast` that may use only one core.

@@ -10,6 +10,7 @@ use holdfast_bench::{Ended, Measurement, Options, Progress, Stage, Store};
 
 use super::opened::Opened;
 use super::short_timeout::ShortTimeout;
+use crate::cluster::Site;
 use crate::items::{AsAccounts, Driver, Items};
 use crate::regions::Region;
 use crate::task::{Signals, block_on};
@@ -24,8 +25,12 @@ pub(crate) enum Token {
 }
 
 /// A load, or the creation of accounts if the options have no workload. With `prepare`, the job
-/// records the first logins of that many accounts instead.
+/// records the first logins of that many accounts instead. With a `session_lifetime`, it gives the
+/// accounts their dormant sessions.
 pub(crate) struct Job<'a> {
+    pub(super) site: &'a Site,
+    /// Whether Holdfast's clients read from all voters.
+    pub(crate) spreads_reads: bool,
     pub(super) options: Options,
     /// Number of accounts that need not be created.
     pub(super) existing: u64,
@@ -100,6 +105,9 @@ impl Job<'_> {
         let Some(plan) = self.options.plan() else {
             let numbers = self.existing..self.options.accounts.unwrap_or(0);
             let prepared = match self.options.prepare {
+                _ if self.options.session_lifetime.is_some() => {
+                    holdfast_bench::prepare_sessions(store, &self.options, 0..numbers.end).await?
+                }
                 Some(count) => holdfast_bench::prepare_logins(store, &self.options, 0..count, |_| {}).await?,
                 None => holdfast_bench::prepare(store, &self.options, numbers, |_| {}).await?,
             };
@@ -107,6 +115,7 @@ impl Job<'_> {
             return Ok(Done::Filled { took });
         };
         let (mut first, mut last, errors) = (None, None, Cell::new(0));
+        let mut sessions = None;
         let mut reports_left = (plan.warm_up + plan.measured).as_secs_f64().ceil() as u64;
         // The generator reports each second, at the end of the warm-up, and at the end.
         let watch = |progress: Progress| {
@@ -117,6 +126,9 @@ impl Job<'_> {
                 self.signals.begin();
             } else if reports_left == 0 {
                 last = Some(read());
+                let site = self.site.clone();
+                let count = move || site.system.stored_sessions(&site);
+                sessions = plan.session_lifetime.map(|_| tokio::task::spawn_blocking(count));
             }
         };
         let run = holdfast_bench::run_traced(store, &plan, watch, self.trace.clone());
@@ -131,6 +143,10 @@ impl Job<'_> {
         let used = Used {
             switches: Some(switches.since(&first_switches)),
             memory_bytes: Some(self.meter.memory_bytes()?),
+            sessions: match sessions {
+                Some(count) => Some(count.await??),
+                None => None,
+            },
             ..Used::between(&first, &last)
         };
         Ok(Done::Measured { measurement, used })

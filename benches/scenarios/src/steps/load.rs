@@ -3,7 +3,7 @@
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use holdfast_bench::{Distribution, Ended, Measurement, Options, Workload};
 use serde::Deserialize;
 
@@ -53,6 +53,12 @@ pub(crate) struct Load {
     /// Start operations at a fixed rate (an open loop), which is this share of what a closed loop
     /// has reached just before. Latency then counts from when an operation was due.
     share: Option<f64>,
+    /// The share is of what a store has reached in an earlier row. If that store is not measured,
+    /// each takes its own.
+    of: Option<Reached>,
+    /// Holdfast's clients spread their reads over all voters.
+    #[serde(default)]
+    spread: bool,
     /// An open loop with this many operations per second.
     rate: Option<u32>,
     /// Holdfast gives the clients a share of this many requests per second. They never retry, and
@@ -77,6 +83,14 @@ pub(crate) struct Load {
     pub(super) beside: Option<Beside>,
     /// A second load. The two take turns at being first, and this one reports their ratio.
     pub(super) against: Option<Box<Load>>,
+}
+
+/// The rate of a store in an earlier row.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reached {
+    store: &'static dyn System,
+    row: String,
 }
 
 impl Load {
@@ -111,6 +125,7 @@ impl Load {
             self.share.is_none() || self.rate.is_none(),
             "a load cannot have both `share` and `rate`"
         );
+        ensure!(self.of.is_none() || self.share.is_some(), "`of` needs `share`");
         ensure!(
             self.region.is_none()
                 || (self.during.is_empty() && self.beside.is_none() && self.share.is_none()),
@@ -253,6 +268,7 @@ impl Turn<'_> {
         }
         self.add_profile(&row, recording)?;
         self.report(&row, &figures)?;
+        self.judge_expiry(&row, &measurement, used.sessions)?;
         self.wait_until_idle()?;
         Ok(measurement.throughput)
     }
@@ -327,6 +343,10 @@ impl Turn<'_> {
             workload: Some(load.workload),
             clients: load.clients.unwrap_or(CLIENTS),
             distribution: load.distribution,
+            session_lifetime: self
+                .cluster
+                .session_lifetime
+                .filter(|_| load.workload.needs_logins()),
             seconds: self.part.length().mul_f64(load.length.unwrap_or(1.0)),
             ..self.options(accounts, 1)
         };
@@ -336,7 +356,9 @@ impl Turn<'_> {
             self.create(self.options(accounts, options.seed), load.items)?;
             self.wait_until_idle()?;
         }
-        if let Some(share) = load.share {
+        if let Some((share, of)) = load.share.zip(load.of.as_ref()) {
+            options.rate = Some((self.reached(of)? * share).max(1.0));
+        } else if let Some(share) = load.share {
             let closed = Options {
                 seconds: options.seconds.min(SATURATION_MAX),
                 ..options.clone()
@@ -349,6 +371,25 @@ impl Turn<'_> {
             options.clients = OPEN_CLIENTS;
         }
         Ok(options)
+    }
+
+    fn reached(&self, of: &Reached) -> Result<f64> {
+        let store = match self.part.stores.contains(&of.store) {
+            true => of.store,
+            false => self.cluster.site.system,
+        };
+        let wanted = (
+            &self.part.name,
+            self.round,
+            store.name(),
+            &of.row,
+            Figure::PerSecond,
+        );
+        let mut samples = self.samples.all().iter();
+        let found = samples.rfind(|one| (&one.part, one.round, one.store, &one.row, one.figure) == wanted);
+        Ok(found
+            .with_context(|| format!("{} has no row `{}` yet", store.name(), of.row))?
+            .value)
     }
 
     /// Number of accounts that a workload can use.
@@ -379,6 +420,7 @@ impl Turn<'_> {
             batch: BATCH,
             seed,
             first_new: None,
+            session_lifetime: None,
         }
     }
 
@@ -416,8 +458,11 @@ impl Turn<'_> {
         let staleness = load.and_then(|load| load.stale_ms).map(Duration::from_millis);
         let token = load.and_then(|load| load.token);
         let has_events = load.is_some_and(|load| !load.during.is_empty());
+        let spreads_reads = load.is_some_and(|load| load.spread);
         Ok(move |signals: &Signals| {
             let job = Job {
+                site: &site,
+                spreads_reads,
                 options: options.clone(),
                 existing,
                 timeout,
@@ -459,6 +504,8 @@ fn of_clients(measurement: &Measurement) -> Vec<(Figure, f64)> {
         ),
         (Figure::GeneratorBusy, 100.0 * generator_busy),
     ];
+    let checks = measurement.operations.get("check");
+    figures.extend(checks.map(|checks| (Figure::P99OfChecks, ms(checks.p99_us))));
     figures.extend(
         measurement
             .longest_without_write_ms

@@ -77,7 +77,7 @@ impl Turn<'_> {
         let (job, since) = (self.cluster.last_seed, self.moment()?);
         Ok(format!(
             "undo backups --by-actor job{job} --since {since} --apply --quiet \
-             --accept-no-feed tokens,cookies,credit,bench_sessions"
+             --accept-no-feed tokens,cookies,credit,bench_visits"
         ))
     }
 

@@ -139,14 +139,18 @@ impl System for Holdfast {
             as_if_remote()?;
             options.attempts_max = Some(1);
         }
+        let spreads = job.spreads_reads;
+        let spread = |client: Client| if spreads { client.spreading_reads() } else { client };
         let connect = || {
             (0..clients)
-                .map(|_| client_of(site, caller, region, token))
+                .map(|_| client_of(site, caller, region, token).map(spread))
                 .collect::<Result<_>>()
         };
         match job.items {
             Some(items) => job.run_items(items, async || Ok(items::Clients::new(connect()?, options))),
-            None => job.run(async || Ok(holdfast_bench::Holdfast::new(connect()?, "default", options))),
+            None => job.run(async || {
+                Ok(holdfast_bench::Holdfast::new(connect()?, "default", options).with_real_sessions())
+            }),
         }
     }
 
@@ -156,6 +160,11 @@ impl System for Holdfast {
 
     fn shorten_lives(&self, site: &Site, lifetime: Duration) -> Result<()> {
         items::shorten_lives(site, lifetime)
+    }
+
+    fn stored_sessions(&self, site: &Site) -> Result<u64> {
+        let usage = block_on(async { items::realm(&client(site)?).await })?.usage;
+        Ok(usage.context("the realm has no usage")?.items)
     }
 }
 

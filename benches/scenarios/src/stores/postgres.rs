@@ -19,10 +19,10 @@ use holdfast_local::{Endpoint, LocalNode, postgres, wait_until};
 use self::driver::Postgres;
 pub(super) use self::driver::Schema;
 use super::install::Server;
-use super::{System, output_of};
+use super::{REQUEST_WINDOW_MIN, System, output_of};
 use crate::cluster::{START_LIMIT, Site};
 use crate::steps::job::{Done, Job};
-use crate::task::block_on;
+use crate::task::{Signals, block_on};
 use crate::usage::allocated;
 
 const SERVER: Server = Server {
@@ -32,10 +32,6 @@ const SERVER: Server = Server {
 };
 
 const PRIMARY: u64 = 1;
-
-/// Maximum size of the connection pool, unless there are more readers. With more connections, the
-/// cost of the server's additional processes outweighs the gain from larger group commits.
-const CONNECTIONS_MAX: usize = 64;
 
 impl System for Schema {
     fn name(&self) -> &'static str {
@@ -67,7 +63,7 @@ impl System for Schema {
             "{}\n{}\nshared_buffers = {}MB\n",
             fs::read_to_string(&path)?,
             include_str!("../../settings/postgresql.conf"),
-            site.tuning.memory_mib,
+            site.tuning.memory_mib * site.tuning.buffers_percent / 100,
         );
         if site.layout.founders == 1 {
             text += "synchronous_standby_names = ''\n";
@@ -102,7 +98,9 @@ impl System for Schema {
     }
 
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
-        let connections = job.clients().min(CONNECTIONS_MAX.max(site.tuning.readers));
+        let connections = job
+            .clients()
+            .min(site.tuning.connections.max(site.tuning.readers));
         let connect = async || Ok(driver(site, *self, connections));
         match job.items {
             Some(items) => job.run_items(items, connect),
@@ -116,13 +114,25 @@ impl System for Schema {
     }
 
     fn shorten_lives(&self, site: &Site, lifetime: Duration) -> Result<()> {
-        let lifetime = format!("{} seconds", lifetime.as_secs());
-        let statements = include_str!("../../settings/expiry.sql").replace("LIFETIME", &lifetime);
-        sql(site, PRIMARY, &statements).map(drop)
+        let [lifetime, window] =
+            [lifetime, lifetime.max(REQUEST_WINDOW_MIN)].map(|time| format!("{} seconds", time.as_secs()));
+        let statements = include_str!("../../settings/expiry.sql");
+        sql(
+            site,
+            PRIMARY,
+            &statements
+                .replace("LIFETIME", &lifetime)
+                .replace("WINDOW", &window),
+        )
+        .map(drop)
     }
 
-    fn expire(&self, site: &Site) -> Result<()> {
-        sql(site, PRIMARY, "CALL expire()").map(drop)
+    fn expire(&self, site: &Site, signals: &Signals) -> Result<()> {
+        block_on(async { Ok(driver(site, *self, 1).expire(|| signals.must_stop()).await?) })
+    }
+
+    fn stored_sessions(&self, site: &Site) -> Result<u64> {
+        Ok(sql(site, PRIMARY, "SELECT count(*) FROM sessions")?.parse()?)
     }
 
     fn create_schema(&self, site: &Site) -> Result<()> {

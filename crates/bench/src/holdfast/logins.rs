@@ -12,7 +12,6 @@ use holdfast_client::{CallOptions, Client, ClientError, v1};
 use crate::messages;
 use crate::target::Login;
 
-const SESSIONS: &str = "bench_sessions";
 const METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;
 /// A day in 2001, which leaves room for 13 million logins of one account.
@@ -20,37 +19,6 @@ const FIRST_LOGIN: Duration = Duration::from_secs(1_000_000_000);
 const LOGIN_DISTANCE_S: i64 = 60;
 /// Concurrent first logins of one client.
 const CONCURRENT: usize = 32;
-
-/// Adds the collection of sessions to those that the realm has.
-pub(super) async fn declare_sessions(
-    client: &Client,
-    parent: &str,
-    options: &CallOptions,
-) -> Result<(), ClientError> {
-    let request = v1::GetRealmRequest {
-        name: parent.to_owned(),
-        consistency: None,
-    };
-    let mut realm = client
-        .get_realm(request, options)
-        .await?
-        .realm
-        .unwrap_or_default();
-    let collections = &mut realm.config.get_or_insert_default().collections;
-    if collections.contains_key(SESSIONS) {
-        return Ok(());
-    }
-    let sessions = collections.entry(SESSIONS.to_owned()).or_default();
-    sessions.items_max = 100_000_000;
-    sessions.default_ttl.get_or_insert_default().seconds = SESSION_TTL_S;
-    let mut request = v1::UpdateRealmRequest {
-        etag: realm.etag.clone(),
-        realm: Some(realm),
-        ..Default::default()
-    };
-    request.update_mask.get_or_insert_default().paths = vec!["config.collections".to_owned()];
-    client.update_realm(request, options).await.map(drop)
-}
 
 /// An account that has a later login keeps it.
 pub(super) async fn first(
@@ -72,38 +40,137 @@ pub(super) async fn first(
     calls.buffer_unordered(CONCURRENT).try_collect().await
 }
 
-/// Returns the account's id, or `None` if it has never logged in.
-pub(super) async fn whole(
-    client: &Client,
-    parent: &str,
-    login: Login,
-    options: &CallOptions,
-) -> Result<Option<String>, ClientError> {
-    let request = messages::login_record(parent, &login.email);
-    let mut record = client.get_login_record(request, options).await?;
-    let Some(mut time) = record.activity.and_then(|activity| activity.last_success?.time) else {
-        return Ok(None);
-    };
-    time.seconds += LOGIN_DISTANCE_S;
-    // Only realistic accounts have a password.
-    let password = record.credentials.pop().map(|password| v1::PasswordUse {
-        credential_id: password.credential_id,
-        etag: password.etag,
-    });
-    let request = v1::CompleteLoginRequest {
-        name: record.name.clone(),
-        result: v1::LoginResult::Success.into(),
-        method: METHOD.to_owned(),
-        time: Some(time),
-        password,
-        session: Some(v1::LoginSession {
-            collection: SESSIONS.to_owned(),
-            key: login.session_key,
-            value: Some(v1::login_session::Value::Data(login.session_value.into())),
+/// Where logins store their sessions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sessions {
+    /// In a plain collection, which a cluster of any release can have.
+    Plain,
+    /// In one that is declared with `sessions`.
+    Real,
+}
+
+impl Sessions {
+    fn collection(self) -> &'static str {
+        match self {
+            Sessions::Plain => "bench_sessions",
+            Sessions::Real => "bench_visits",
+        }
+    }
+
+    /// Adds the collection of sessions to those that the realm has.
+    pub(super) async fn declare(
+        self,
+        client: &Client,
+        parent: &str,
+        options: &CallOptions,
+    ) -> Result<(), ClientError> {
+        let request = v1::GetRealmRequest {
+            name: parent.to_owned(),
+            consistency: None,
+        };
+        let mut realm = client
+            .get_realm(request, options)
+            .await?
+            .realm
+            .unwrap_or_default();
+        let collections = &mut realm.config.get_or_insert_default().collections;
+        if collections.contains_key(self.collection()) {
+            return Ok(());
+        }
+        let sessions = collections.entry(self.collection().to_owned()).or_default();
+        sessions.sessions = (self == Sessions::Real).then_some(true);
+        sessions.items_max = 100_000_000;
+        sessions.default_ttl.get_or_insert_default().seconds = SESSION_TTL_S;
+        let mut request = v1::UpdateRealmRequest {
+            etag: realm.etag.clone(),
+            realm: Some(realm),
             ..Default::default()
-        }),
-        ..Default::default()
-    };
-    client.complete_login(request, options).await?;
-    Ok(record.name.rsplit('/').next().map(str::to_owned))
+        };
+        request.update_mask.get_or_insert_default().paths = vec!["config.collections".to_owned()];
+        client.update_realm(request, options).await.map(drop)
+    }
+
+    /// Returns the account's id, or `None` if it has never logged in.
+    pub(super) async fn log_in(
+        self,
+        client: &Client,
+        parent: &str,
+        login: Login,
+        options: &CallOptions,
+    ) -> Result<Option<String>, ClientError> {
+        let request = messages::login_record(parent, &login.email);
+        let mut record = client.get_login_record(request, options).await?;
+        let Some(mut time) = record.activity.and_then(|activity| activity.last_success?.time) else {
+            return Ok(None);
+        };
+        time.seconds += LOGIN_DISTANCE_S;
+        // Only realistic accounts have a password.
+        let password = record.credentials.pop().map(|password| v1::PasswordUse {
+            credential_id: password.credential_id,
+            etag: password.etag,
+        });
+        let request = v1::CompleteLoginRequest {
+            name: record.name.clone(),
+            result: v1::LoginResult::Success.into(),
+            method: METHOD.to_owned(),
+            time: Some(time),
+            password,
+            session: Some(v1::LoginSession {
+                collection: self.collection().to_owned(),
+                key: login.session_key,
+                session_stamp: match self {
+                    Sessions::Real => record.session_stamp,
+                    Sessions::Plain => String::new(),
+                },
+                value: Some(v1::login_session::Value::Data(login.session_value.into())),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        client.complete_login(request, options).await?;
+        Ok(record.name.rsplit('/').next().map(str::to_owned))
+    }
+
+    /// Returns the id of the session's account.
+    pub(super) async fn check(
+        self,
+        client: &Client,
+        parent: &str,
+        key: &str,
+        options: &CallOptions,
+    ) -> Result<Option<String>, ClientError> {
+        let request = v1::LookupItemRequest {
+            parent: parent.to_owned(),
+            collection: self.collection().to_owned(),
+            key: key.to_owned(),
+            ..Default::default()
+        };
+        Ok(found(client.lookup_item(request, options).await)?.map(|session| session.account_id))
+    }
+
+    /// Returns whether the session exists.
+    pub(super) async fn extend(
+        self,
+        client: &Client,
+        parent: &str,
+        (key, lifetime): (&str, Duration),
+        options: &CallOptions,
+    ) -> Result<bool, ClientError> {
+        let request = v1::UpdateItemRequest {
+            name: format!(
+                "{parent}/accounts/-/collections/{}/items/{key}",
+                self.collection()
+            ),
+            ttl: lifetime.try_into().ok(),
+            ..Default::default()
+        };
+        Ok(found(client.update_item(request, options).await)?.is_some())
+    }
+}
+
+fn found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match answer {
+        Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),
+        answer => answer.map(Some),
+    }
 }

@@ -10,6 +10,7 @@ use holdfast_client::{CallOptions, Client, Gather, v1};
 use super::{CALL_LIMIT, client};
 use crate::cluster::Site;
 use crate::items::{COLLECTION, CREDIT, Call, Driver, KEYED, LIMITS, SESSIONS};
+use crate::stores::REQUEST_WINDOW_MIN;
 use crate::task::block_on;
 
 /// The realm of all loads.
@@ -22,7 +23,6 @@ pub(super) const LIMITED_CALLER: &str = "limited";
 /// The clients of a load, each with its own connections.
 pub(super) struct Clients {
     clients: Vec<(Client, Gather)>,
-    gathering: Vec<Client>,
     options: CallOptions,
 }
 
@@ -30,17 +30,13 @@ impl Clients {
     pub(super) fn new(clients: Vec<Client>, options: CallOptions) -> Self {
         let with_gather = |client: Client| (client.clone(), client.gather(REALM, options.clone()));
         Clients {
-            gathering: clients.iter().map(Client::gathering).collect(),
             clients: clients.into_iter().map(with_gather).collect(),
             options,
         }
     }
 
     fn client_for(&self, call: Call<'_>) -> &Client {
-        match call.is_gathered {
-            true => &self.gathering[call.client % self.gathering.len()],
-            false => &self.of(call.client).0,
-        }
+        &self.of(call.client).0
     }
 
     fn of(&self, client: usize) -> &(Client, Gather) {
@@ -270,9 +266,9 @@ pub(super) fn shorten_lives(site: &Site, lifetime: Duration) -> Result<()> {
     let mut config = block_on(async { realm(&client(site)?).await })?
         .config
         .unwrap_or_default();
-    config.request_window = Some(lifetime.try_into()?);
+    config.request_window = Some(lifetime.max(REQUEST_WINDOW_MIN).try_into()?);
     for collection in config.collections.values_mut() {
-        collection.default_ttl = config.request_window;
+        collection.default_ttl = Some(lifetime.try_into()?);
     }
     set_rule(site, "config.collections", config.clone())?;
     set_rule(site, "config.request_window", config)

@@ -24,12 +24,14 @@
 //! without its knowledge.
 
 mod items;
+mod lanes;
 mod logins;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use holdfast_bench::{Change, Class, Existing, Failure, Found, Login, Record, Session, Store, Updated};
 use parking_lot::{Mutex, MutexGuard};
@@ -117,7 +119,8 @@ const EQUIVALENT: Sql = Sql {
     get: "SELECT id, version, payload, profile FROM accounts WHERE id = $1",
     lookup: "SELECT a.id, a.version, a.payload, a.profile FROM identifiers i JOIN accounts a ON a.id = i.account_id \
              WHERE i.kind = 1 AND i.value = $1",
-    login_record: "SELECT a.id, a.version, p.hash, p.version, p.used, l.method, l.succeeded, l.failed, l.failures \
+    login_record: "SELECT a.id, a.version, p.hash, p.version, l.password_used, l.method, l.succeeded, l.failed, \
+             l.failures, a.session_stamp, a.state \
              FROM identifiers i JOIN accounts a ON a.id = i.account_id LEFT JOIN logins l ON l.account_id = a.id \
              LEFT JOIN passwords p ON p.account_id = a.id WHERE i.kind = 1 AND i.value = $1",
     import: import_where!("true"),
@@ -153,6 +156,7 @@ pub(crate) struct Postgres {
     pool: Arc<Pool>,
     /// Shared connections. Client `n` uses the one at index `n` modulo their number.
     shared: Vec<OnceCell<Arc<Connection>>>,
+    writers: Arc<logins::Writers>,
 }
 
 /// Connections that are used by one client at a time.
@@ -162,8 +166,6 @@ struct Pool {
     /// One permit per concurrent reader.
     read_permits: Semaphore,
     idle: Mutex<Vec<Arc<Connection>>>,
-    /// All connections, idle or not.
-    open: Mutex<Vec<Arc<Connection>>>,
     /// Number of connections that may still be opened.
     unopened: AtomicUsize,
 }
@@ -228,7 +230,8 @@ struct Connection {
     get: Statement,
     lookup: Statement,
     login_record: Statement,
-    record_login: OnceCell<Statement>,
+    complete_login: OnceCell<Statement>,
+    check: OnceCell<Statement>,
     imports: OnceCell<(Statement, Statement)>,
     items: OnceCell<items::Statements>,
 }
@@ -241,33 +244,34 @@ impl Postgres {
                 permits: Semaphore::new(0),
                 read_permits: Semaphore::new(readers.max(1)),
                 idle: Mutex::new(Vec::new()),
-                open: Mutex::new(Vec::new()),
                 unopened: AtomicUsize::new(connections),
             }),
             shared: (0..readers.max(1)).map(|_| OnceCell::new()).collect(),
+            // A lane waits for each page that it lacks, so a slow disk needs more.
+            writers: Arc::new(logins::Writers::new(primary.clone(), (readers / 2).max(1))),
             primary,
             schema,
         }
     }
 
+    /// Deletes what has expired every second, until `must_stop`.
+    pub(crate) async fn expire(&self, must_stop: impl Fn() -> bool) -> Result<(), Failure> {
+        let client = open(&self.primary).await?;
+        while !must_stop() {
+            let called = client.batch_execute("CALL expire()").await;
+            called.map_err(|error| failure(&error))?;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        Ok(())
+    }
+
     /// Creates the tables in an empty database.
     pub(crate) async fn create_tables(&self) -> Result<(), Failure> {
-        let client = self.open().await?;
+        let client = open(&self.primary).await?;
         client
             .batch_execute(self.schema.sql().schema)
             .await
             .map_err(|error| failure(&error))
-    }
-
-    async fn open(&self) -> Result<Client, Failure> {
-        let (host, port) = self.primary.rsplit_once(':').unwrap_or(("", "5432"));
-        let options = format!("host={host} port={port} user=postgres dbname=postgres connect_timeout=5");
-        let (client, connection) = tokio_postgres::connect(&options, NoTls)
-            .await
-            .map_err(|error| Failure::new(Class::Unavailable, describe(&error)))?;
-        // This task ends with the client, or with an error that the client's calls then report.
-        tokio::spawn(connection);
-        Ok(client)
     }
 
     async fn shared_by(&self, client: usize) -> Result<&Arc<Connection>, Failure> {
@@ -276,7 +280,7 @@ impl Postgres {
     }
 
     async fn connection(&self) -> Result<Arc<Connection>, Failure> {
-        let client = self.open().await?;
+        let client = open(&self.primary).await?;
         let sql = self.schema.sql();
         let prepare = async {
             Ok::<_, Error>(Connection {
@@ -286,7 +290,8 @@ impl Postgres {
                 get: client.prepare(sql.get).await?,
                 lookup: client.prepare(sql.lookup).await?,
                 login_record: client.prepare(sql.login_record).await?,
-                record_login: OnceCell::new(),
+                complete_login: OnceCell::new(),
+                check: OnceCell::new(),
                 imports: OnceCell::new(),
                 items: OnceCell::new(),
                 client,
@@ -311,8 +316,8 @@ impl Store for Postgres {
         if self.schema == Schema::Bare {
             return Err(Failure::new(Class::Unsupported, "this schema has no sessions"));
         }
-        let tables = include_str!("../../../settings/schema_items.sql");
-        self.open()
+        let tables = include_str!("../../../settings/schema_sessions.sql");
+        open(&self.primary)
             .await?
             .batch_execute(tables)
             .await
@@ -327,12 +332,11 @@ impl Store for Postgres {
             .is_ok()
         {
             let connection = self.connection().await?;
-            self.pool.open.lock().push(connection.clone());
             self.pool.lock().push(connection);
             self.pool.permits.add_permits(1);
         }
         Ok(PostgresSession {
-            client,
+            writers: self.writers.clone(),
             schema: self.schema,
             pool: self.pool.clone(),
             shared: self.shared_by(client).await?.clone(),
@@ -341,7 +345,7 @@ impl Store for Postgres {
 }
 
 pub(crate) struct PostgresSession {
-    client: usize,
+    writers: Arc<logins::Writers>,
     schema: Schema,
     pool: Arc<Pool>,
     shared: Arc<Connection>,
@@ -438,6 +442,14 @@ impl Session for PostgresSession {
         self.whole_login(login).await
     }
 
+    async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
+        self.check(key).await
+    }
+
+    async fn extend_session(&mut self, key: &str, lifetime: Duration) -> Result<bool, Failure> {
+        self.extend(key, lifetime).await
+    }
+
     async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {
         self.insert_logins(&ids).await
     }
@@ -483,7 +495,18 @@ impl Session for PostgresSession {
     }
 }
 
-fn column<'a, T>(records: &'a [Record], field: impl Fn(&'a Record) -> T) -> Vec<T> {
+async fn open(primary: &str) -> Result<Client, Failure> {
+    let (host, port) = primary.rsplit_once(':').unwrap_or(("", "5432"));
+    let options = format!("host={host} port={port} user=postgres dbname=postgres connect_timeout=5");
+    let (client, connection) = tokio_postgres::connect(&options, NoTls)
+        .await
+        .map_err(|error| Failure::new(Class::Unavailable, describe(&error)))?;
+    // This task ends with the client, or with an error that the client's calls then report.
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+fn column<'a, R, T>(records: &'a [R], field: impl Fn(&'a R) -> T) -> Vec<T> {
     records.iter().map(field).collect()
 }
 
