@@ -12,7 +12,7 @@ use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Stall, Usage, View};
 use holdfast_types::{Family, Feature, Millis, ShardId};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use crate::apply::catch_up::Waiting;
@@ -22,7 +22,7 @@ use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::apply::suspicion::Suspicion;
 use crate::disk::codec::{self};
 use crate::disk::keys;
-use crate::log::change_count::ChangeCount;
+use crate::log::change_count::{ChangeCount, LogCount};
 use crate::metric_definitions::RAFT_APPLIED_INDEX;
 use crate::snapshot::incoming::Incoming;
 use crate::type_config::{LogId, StoredMembership};
@@ -40,7 +40,8 @@ pub(crate) struct Applied {
     pub(super) digests: Mutex<RecentDigests>,
     /// Digests from the last rehearsal. One suspect may have the entries that the other lacks.
     rehearsed: Mutex<Vec<StateDigest>>,
-    changes: Mutex<ChangeCount>,
+    events: Mutex<ChangeCount>,
+    log_count: Mutex<LogCount>,
     /// The last entry that a flush covers.
     flushed: Mutex<Option<LogId>>,
     pub(crate) doubts: Doubts,
@@ -90,7 +91,8 @@ impl Applied {
             hot: Arc::new(HotRows::new(hot_rows_bytes)),
             digests: Mutex::default(),
             rehearsed: Mutex::default(),
-            changes: Mutex::default(),
+            events: Mutex::default(),
+            log_count: Mutex::default(),
             // The engine flushes what it recovers.
             flushed: Mutex::new(stored.last),
             doubts: Doubts::starting_at(last),
@@ -187,6 +189,7 @@ impl Applied {
     pub(super) fn writing(&self, batch: &Batch) {
         let generation = self.read_view().generation + 1;
         self.hot.writing(batch, generation);
+        self.log_count.lock().add_rows(batch.ops.len() as u64);
     }
 
     /// Makes the last write visible to new readers.
@@ -257,8 +260,13 @@ impl Applied {
     }
 
     /// The number of changes in the log. Applying an entry waits until the guard is dropped.
-    pub(crate) fn changes(&self) -> MutexGuard<'_, ChangeCount> {
-        self.changes.lock()
+    pub(crate) fn changes(&self) -> MappedMutexGuard<'_, ChangeCount> {
+        MutexGuard::map(self.log_count.lock(), |log| &mut log.count)
+    }
+
+    /// The same, but an entry counts only as many changes as it has events, and at least one.
+    pub(crate) fn events(&self) -> MutexGuard<'_, ChangeCount> {
+        self.events.lock()
     }
 
     /// Waits until the entry at `index` is applied.
@@ -307,9 +315,9 @@ impl Applied {
             if digests.after(last.index).is_none() {
                 digests.add(last.index, state.digest);
             }
-            self.changes
-                .lock()
-                .reach(last.index, last.index + state.extra_changes);
+            let changes = last.index + state.extra_changes;
+            self.events.lock().reach(last.index, changes);
+            self.log_count.lock().reach(last.index, changes);
         }
         let mut shared = self.state.write();
         *shared = state.clone();

@@ -366,14 +366,14 @@ impl Group {
     /// estimate.
     pub fn index_before_newest(&self, changes: u64) -> u64 {
         let applied = self.applied_index();
-        self.inner.applied.changes().before_newest(changes, applied)
+        self.inner.applied.events().before_newest(changes, applied)
     }
 
     /// How many changes were applied after the entry at `index`. An entry may have many changes, so
     /// this is an estimate.
     pub fn changes_after(&self, index: u64) -> u64 {
         let applied = self.applied_index();
-        let changes = self.inner.applied.changes();
+        let changes = self.inner.applied.events();
         changes.up_to(applied).saturating_sub(changes.up_to(index))
     }
 

@@ -6,6 +6,9 @@
 //! applied before the node started, it assumes one change each, so at first a node keeps a little
 //! more than it should.
 //!
+//! The machine counts only changes with an event. Logins and expiries have none, but they fill the
+//! log too. So the limits of the log go by a [`LogCount`], which also counts the rows written.
+//!
 //! [`State::extra_changes`]: holdfast_machine::State::extra_changes
 
 use std::collections::VecDeque;
@@ -80,6 +83,35 @@ impl ChangeCount {
     }
 }
 
+/// So many rows count as one change. A change with an event rarely has more.
+const ROWS_PER_CHANGE: u64 = 8;
+
+/// The changes in the log, with an estimate of those that have no event. The estimate begins with
+/// the process, so members differ by a constant if they have not started together.
+#[derive(Debug, Default)]
+pub(crate) struct LogCount {
+    pub(crate) count: ChangeCount,
+    /// The machine's number at the last applied entry.
+    counted: u64,
+    /// The estimate up to that entry.
+    uncounted: u64,
+    /// The rows that were written since.
+    rows: u64,
+}
+
+impl LogCount {
+    pub(crate) fn add_rows(&mut self, rows: u64) {
+        self.rows += rows;
+    }
+
+    /// Notes the machine's number of changes up to the last applied entry.
+    pub(crate) fn reach(&mut self, index: u64, counted: u64) {
+        let new = counted.saturating_sub(std::mem::replace(&mut self.counted, counted));
+        self.uncounted += (std::mem::take(&mut self.rows) / ROWS_PER_CHANGE).saturating_sub(new);
+        self.count.reach(index, counted + self.uncounted);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,6 +142,19 @@ mod tests {
         // The entries from before the start count once.
         assert_eq!(count.up_to(900), 900);
         assert_eq!(count.index_of(900), 900);
+    }
+
+    #[test]
+    fn the_log_counts_changes_without_an_event_by_their_rows() {
+        let kept = |events_per_entry: u64| {
+            let mut log = LogCount::default();
+            for index in 1..=2_000 {
+                log.add_rows(50 * ROWS_PER_CHANGE);
+                log.reach(index, index * events_per_entry.max(1));
+            }
+            2_000 - log.count.before_newest(10_000, 2_000)
+        };
+        assert_eq!([0, 50, 100].map(kept), [200, 200, 100]);
     }
 
     #[test]
