@@ -308,6 +308,15 @@ pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> 
     Ok(db.query(&sql, &[&ids]).await?.iter().map(warning).collect())
 }
 
+/// What to do about a user who keeps changing. The row of such a user may differ at each
+/// comparison, only because the next change is still on its way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Busy {
+    Counted,
+    /// For a step that looks at the problems again while no side takes writes.
+    Spared,
+}
+
 /// The problems that are not accepted.
 pub(crate) struct Open {
     pub(crate) count: u64,
@@ -315,14 +324,20 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    pub(crate) async fn read(
-        db: &Client,
-        settings: &Settings,
-        found_by: Option<SystemTime>,
-    ) -> Attempt<Self> {
+    pub(crate) async fn read(db: &Client, settings: &Settings) -> Attempt<Self> {
+        let condition = format!("NOT {}", Facts::of(db).await?.is_accepted());
+        Open::select(db, &condition, &[&settings.accept]).await
+    }
+
+    /// Those that were found by this time.
+    async fn found_by(db: &Client, settings: &Settings, time: SystemTime, busy: Busy) -> Attempt<Self> {
         let is_accepted = Facts::of(db).await?.is_accepted();
-        let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
-        Open::select(db, &condition, &[&settings.accept, &found_by]).await
+        let mut condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
+        if busy == Busy::Spared {
+            condition +=
+                &format!(" AND (kind = '{DIFFERS}' AND try_time > $2 AND try_time < {HELD}) IS NOT TRUE");
+        }
+        Open::select(db, &condition, &[&settings.accept, &time]).await
     }
 
     /// That of one user.
@@ -360,19 +375,20 @@ impl Open {
     pub(crate) async fn lasting(
         db: &Client,
         settings: &Settings,
+        busy: Busy,
         catch_up: impl AsyncFn() -> Attempt<()>,
     ) -> Attempt<Self> {
         catch_up().await?;
-        let now = Some(db.query_one("SELECT now()", &[]).await?.get(0));
+        let now = db.query_one("SELECT now()", &[]).await?.get(0);
         let end = Instant::now() + SETTLING;
-        let mut open = Open::read(db, settings, now).await?;
+        let mut open = Open::found_by(db, settings, now, busy).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {
             is_last = Instant::now() >= end;
             tokio::time::sleep(4 * POLL).await;
             retry_collisions(db).await?;
             catch_up().await?;
-            open = Open::read(db, settings, now).await?;
+            open = Open::found_by(db, settings, now, busy).await?;
         }
         Ok(open)
     }

@@ -8,6 +8,7 @@ use holdfast_sinks::{Error, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
+use crate::problems::Busy;
 use crate::session::{Lock, require_run};
 use crate::state::{Phase, State, held_up};
 use crate::status::POSITION_LOST;
@@ -37,7 +38,7 @@ impl Move {
                     }
                     Box::pin(session.try_put_back()).await?;
                     merged::refuse_acceptance(&db).await?;
-                    session.lasting_problems().await?.require_none()?;
+                    session.lasting_problems(Busy::Spared).await?.require_none()?;
                     Phase::Fenced
                 }
                 Phase::Switched if !realm::is_switched(&realm) => Phase::Opening,
@@ -84,7 +85,7 @@ impl Move {
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
                     merged::refuse_acceptance(&db).await?;
-                    session.lasting_problems().await?.require_none()?;
+                    session.lasting_problems(Busy::Counted).await?.require_none()?;
                     self.enter(&db, state, Phase::Closing).await?;
                 }
                 Phase::Closing | Phase::Forced => {}
@@ -181,7 +182,7 @@ impl Move {
                 ended?;
                 return Err(Trouble::Passing("the move has changed meanwhile".to_owned()));
             }
-            open = observer.lasting_problems() => open?,
+            open = observer.lasting_problems(Busy::Counted) => open?,
         };
         db.batch_execute("ROLLBACK").await?;
         if State::read(db).await?.cursor.is_none() {

@@ -1,5 +1,6 @@
 //! Neither a failover nor a forced return lets both sides take writes, even without `run`.
 
+use holdfast_client::{CallOptions, v1};
 use holdfast_tests::eventually;
 
 use super::site::small_shop;
@@ -244,4 +245,48 @@ async fn a_repair_keeps_the_password_of_a_row_that_was_unreadable() {
     site.expect("verify --repair", 7, "credentials").await;
     assert_eq!(site.sql(hash), before);
     assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "f");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_keeps_changing_does_not_block_the_return() {
+    let Some(site) = small_shop("a_user_who_keeps_changing_does_not_block_the_return").await else {
+        return;
+    };
+    let _run = site.spawn("run");
+    site.expect("verify", 0, "").await;
+    site.expect("switch", 0, "").await;
+    // So the account has always changed again when its row is compared.
+    site.sql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE ON holdfast_move.state FOR EACH STATEMENT EXECUTE FUNCTION slow()",
+    );
+    let client = site.cluster.client();
+    let writer = tokio::spawn(async move {
+        for number in 0.. {
+            let request = v1::UpdateAccountRequest {
+                account: Some(v1::Account {
+                    name: "realms/default/accounts/2".into(),
+                    display_name: format!("Ada {number}"),
+                    ..Default::default()
+                }),
+                update_mask: Some(prost_types::FieldMask {
+                    paths: vec!["display_name".into()],
+                }),
+                ..Default::default()
+            };
+            if let Err(error) = client.update_account(request, &CallOptions::default()).await {
+                assert_eq!(error.reason, "REALM_MIRRORED");
+                return format!("Ada {}", number - 1);
+            }
+            holdfast_tests::pause().await;
+        }
+        unreachable!("the realm closes");
+    });
+    site.until("SELECT count(*) > 0 FROM holdfast_move.problems")
+        .await;
+    site.expect("back", 0, "the source takes the writes").await;
+    assert_eq!(
+        site.sql("SELECT name FROM users WHERE id = 2"),
+        writer.await.unwrap()
+    );
 }

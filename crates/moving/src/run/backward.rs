@@ -234,7 +234,7 @@ impl Session<'_> {
 
     /// The realm is closed, and the source has all its changes. Lifts the fence, or gives up.
     async fn hand_back(&self, mut state: State) -> Attempt<()> {
-        if let Err(trouble) = Open::read(self.db, &self.of.settings, None).await?.require_none() {
+        if let Err(trouble) = Open::read(self.db, &self.of.settings).await?.require_none() {
             return state.give_up(self.db, told(&trouble)).await;
         }
         // Rows that have passed the triggers may be old, and would overwrite their accounts.

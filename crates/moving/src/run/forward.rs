@@ -307,7 +307,7 @@ impl Forward<'_> {
             .obstacles(&state, &of.own_realm(&state).await?)
             .await?;
         obstacles.extend(
-            Open::read(db, &of.settings, None)
+            Open::read(db, &of.settings)
                 .await?
                 .require_none()
                 .err()
