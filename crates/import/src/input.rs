@@ -79,11 +79,17 @@ impl Input {
         Ok(input)
     }
 
-    /// Makes the [survey](crate::survey), if this is a file of another program.
-    pub fn survey(&mut self, claims: impl Sort, say: &dyn Fn(&str)) -> Result<(), Error> {
+    /// Makes the [survey](crate::survey), if this is a file of another program. `advance` learns of
+    /// the bytes that it has read.
+    pub fn survey(
+        &mut self,
+        claims: impl Sort,
+        say: &dyn Fn(&str),
+        advance: &dyn Fn(u64),
+    ) -> Result<(), Error> {
         if let Some(mapping) = self.origin.mapping().filter(|_| self.opened.is_some()) {
             let records = self.read_through(|bytes| bytes)?;
-            self.survey = Survey::of(records, mapping, &self.reading, claims, say)?;
+            self.survey = Survey::of(records, mapping, &self.reading, claims, say, advance)?;
         }
         Ok(())
     }

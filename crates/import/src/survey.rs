@@ -97,6 +97,7 @@ impl Survey {
         reading: &Reading,
         mut claims: impl Sort,
         say: &dyn Fn(&str),
+        advance: &dyn Fn(u64),
     ) -> Result<Survey, Error> {
         let shared = reading.foreign.shared_identifiers;
         let mut survey = Survey {
@@ -105,9 +106,13 @@ impl Survey {
             ..Survey::default()
         };
         let (mut doubts, mut census, mut is_empty) = (BTreeMap::new(), records.census(), true);
+        let mut bytes_read = 0;
         for read in parallel::read(records, |record, room| (record, room)) {
             let (mut record, _room) = read?;
             is_empty = false;
+            if record.end > bytes_read {
+                advance(record.end - std::mem::replace(&mut bytes_read, record.end));
+            }
             if let Some(census) = &mut census {
                 census.add(
                     record

@@ -18,7 +18,7 @@ use self::digest::{Checked, Digest, Seen};
 use crate::load::{Directory, Facts, Load};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
-use crate::{Error, Order, Result, blocks};
+use crate::{Error, Order, Result, Stage, blocks};
 
 /// A batch ends with the record that makes its text this long.
 const BATCH_BYTES: usize = 256 << 10;
@@ -31,6 +31,11 @@ pub fn from_file(
     shows_columns: bool,
 ) -> Result<Summary> {
     let directory = Directory::open(order)?;
+    let file = reading.file.metadata().ok().filter(|file| file.is_file());
+    if let Some(file) = file.filter(|_| reading.foreign.is_given()) {
+        // The quick checks of the file's encoding and content belong to this stage, too.
+        order.observer.begin(Stage::Surveying, 0, Some(file.len()));
+    }
     let mut input = Input::open(reading.clone(), Some(realms::to_message(&order.realm)))?;
     let options = v1::ImportOptions {
         mode: v1::ImportMode::from(reading.mode).into(),
@@ -57,14 +62,9 @@ pub fn from_file(
             }
             Some(_) => {}
         }
-        if input.origin.mapping().is_some() && input.source.bytes().is_some() {
-            order
-                .observer
-                .say("looking for unknown fields and shared identifiers in the whole file");
-        }
-        input.survey(Sorter::new(&order.folder, 4 * order.limits.sort_bytes), &|text| {
-            order.observer.say(text)
-        })?;
+        let claims = Sorter::new(&order.folder, 4 * order.limits.sort_bytes);
+        let observer = &order.observer;
+        input.survey(claims, &|text| observer.say(text), &|bytes| observer.advance(bytes))?;
         let wanted = input.wanted(None);
         read(&load, &input, &wanted, |meanings| {
             report.columns(meanings, shows_columns)

@@ -5,6 +5,7 @@
 //!
 //! | stage | what it does |
 //! |---|---|
+//! | `surveying` | looks for unknown fields and shared identifiers, only in another program's file |
 //! | `reading` | evaluates each line on the empty state, and spills its rows and what it has touched |
 //! | `comparing` | sorts the touches, and *defers* each line that shares one with an earlier line |
 //! | `sorting` | sorts the rows of all other lines into tables, one range of slots at a time |

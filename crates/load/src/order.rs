@@ -74,6 +74,7 @@ impl Default for Limits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the crate's description explains them")]
 pub enum Stage {
+    Surveying,
     Reading,
     Comparing,
     Sorting,

@@ -225,7 +225,7 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
         false => None,
     };
     let mut input = Input::open(import.reading(), realm)?;
-    input.survey(Vec::new(), &|text| note!("{text}"))?;
+    input.survey(Vec::new(), &|text| note!("{text}"), &|_| {})?;
     let origin = input.origin.clone();
     if import.dry_run {
         return import.end(dry_run::run(import, global, input).await?, &origin);

@@ -6,6 +6,7 @@
 //! column names a type. Values damaged by a spreadsheet, such as a phone number that became
 //! `4.9E+11`, are rejected with the cause.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Error;
@@ -228,22 +229,42 @@ pub(super) fn nameless(at: usize) -> String {
 /// The cells of a row without surrounding white space. A cell `="0049"` becomes `0049`: people
 /// write such formulas to keep a spreadsheet from converting text to a number.
 pub(super) fn cells(row: &[u8], separator: u8) -> Vec<String> {
-    let mut reader = csv::ReaderBuilder::new()
-        .has_headers(false)
-        .flexible(true)
-        .delimiter(separator)
-        .buffer_capacity(row.len().max(1))
-        .from_reader(row);
-    let mut record = csv::ByteRecord::new();
-    // Reading from memory cannot fail.
-    let _ = reader.read_byte_record(&mut record);
+    let (bytes, ends) = unquoted(row, separator);
     let text = |cell: &[u8]| {
         let cell = String::from_utf8_lossy(cell);
         let cell = cell.trim();
         let formula = cell.strip_prefix("=\"").and_then(|inner| inner.strip_suffix('"'));
         formula.unwrap_or(cell).to_owned()
     };
-    record.iter().map(text).collect()
+    let starts = std::iter::once(&0).chain(&ends);
+    starts
+        .zip(&ends)
+        .map(|(start, end)| text(&bytes[*start..*end]))
+        .collect()
+}
+
+/// The cells of a row one after the other, and where each ends.
+fn unquoted(row: &[u8], separator: u8) -> (Vec<u8>, Vec<usize>) {
+    thread_local! {
+        /// Building a reader takes longer than all other work on an account.
+        static READERS: RefCell<BTreeMap<u8, csv_core::Reader>> = const { RefCell::new(BTreeMap::new()) };
+    }
+    // Both have room to spare, so the reader never stops for lack of it.
+    let cells_max = row.iter().filter(|byte| **byte == separator).count() + 1;
+    let (mut bytes, mut ends) = (vec![0; row.len() + 1], vec![0; cells_max + 1]);
+    READERS.with_borrow_mut(|readers| {
+        let build = || csv_core::ReaderBuilder::new().delimiter(separator).build();
+        let reader = readers.entry(separator).or_insert_with(build);
+        reader.reset();
+        let (result, _, written, mut cells) = reader.read_record(row, &mut bytes, &mut ends);
+        if result == csv_core::ReadRecordResult::InputEmpty {
+            cells += reader
+                .read_record(&[], &mut bytes[written..], &mut ends[cells..])
+                .3;
+        }
+        ends.truncate(cells);
+    });
+    (bytes, ends)
 }
 
 /// Refuses a table with more columns than an account can need.
@@ -412,5 +433,28 @@ mod tests {
         assert!(header.account("----,---,").is_none() && header.account("```").is_none());
         let fine = header.account("=\"+4930123456\",,1.5").unwrap().unwrap();
         assert_eq!(fine.identifiers[0].value, "+4930123456");
+    }
+
+    #[test]
+    fn a_reused_reader_finds_the_cells_that_a_new_one_finds() {
+        let parts: [&[u8]; 7] = [b"a", b",", b";", b"\"", b"\n", b"\r", b"\xef\xbb\xbf"];
+        for length in 0..=4 {
+            for number in 0..parts.len().pow(length) {
+                let part = |at| parts[number / parts.len().pow(at) % parts.len()];
+                let row = Vec::from_iter((0..length).map(part)).concat();
+                let separator = b",;"[number % 2];
+                let mut builder = csv::ReaderBuilder::new();
+                let mut reader = builder
+                    .has_headers(false)
+                    .delimiter(separator)
+                    .from_reader(&row[..]);
+                let mut expected = csv::ByteRecord::new();
+                reader.read_byte_record(&mut expected).unwrap();
+                let (bytes, ends) = unquoted(&row, separator);
+                let expected_ends = (0..expected.len()).map(|at| expected.range(at).unwrap().end);
+                assert_eq!(ends, Vec::from_iter(expected_ends), "{row:?}");
+                assert!(bytes.starts_with(expected.as_slice()), "{row:?}");
+            }
+        }
     }
 }

@@ -73,9 +73,10 @@ impl Observer for Stages {
             None => "{msg}  {spinner} {bytes}  {elapsed} elapsed",
         };
         shown.bar = bar(total, template, self.has_bar);
-        shown
-            .bar
-            .set_message(format!("{name} ({} of 4)", stage as u8 + 1));
+        shown.bar.set_message(match stage {
+            Stage::Surveying => format!("{name} (before 4 stages)"),
+            _ => format!("{name} ({} of 4)", stage as u8),
+        });
         shown.bar.set_position(done);
         shown.bar.reset_eta();
         shown.stage = Some(name);
