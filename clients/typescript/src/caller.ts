@@ -47,9 +47,10 @@ export class Caller {
     this.#clientPorts = new Nodes(config.endpoints, (address) => this.#probe(address));
     // Operators' calls are rare, so they keep to the endpoints.
     this.#adminPorts = new Nodes(config.adminEndpoints ?? [], () => {});
-    const { zone = "", region = "" } = config;
+    const { zone = "", region = "", spreadReads = false } = config;
     const answers = (address: string) => this.#clientPorts.answers(address);
-    this.#nearby = zone || region ? new Nearby(zone, region, answers) : undefined;
+    const chooses = zone || region || spreadReads;
+    this.#nearby = chooses ? new Nearby(zone, region, spreadReads, answers) : undefined;
   }
 
   get isClosed(): boolean {
@@ -93,6 +94,7 @@ export class Caller {
     const nodes = this.#nodes(call);
     const isStream = call.method.methodKind !== "unary";
     let patienceMs = Math.max(ATTEMPT_MS, isStream ? 0 : (rules.deadlineS * 1000) / 3);
+    if (!call.isRead && nodes === this.#clientPorts) this.#nearby?.noteChange();
     const nearby = this.#nearbyFor(call);
     if (nearby?.wantsList()) this.#listing = this.#listNodes(nearby);
     // Only a stream waits for the near nodes, because it stays on its node.
@@ -109,7 +111,7 @@ export class Caller {
       // A close must not hide that a change may have happened.
       if (this.#wire.channels.closed && call.mayHaveApplied && !call.isRead) break;
       // Streams leave the leader its time for writes.
-      const near = nearby?.pick(isStream ? nodes.leader : undefined);
+      const near = nearby?.pick(isStream || nearby.sparesLeader() ? nodes.leader : undefined);
       const address = call.node ?? near ?? nodes.pick(isStream);
       check(address, `${path} needs adminEndpoints (HOLDFAST_ADMIN_ENDPOINTS)`);
       const limitMs = call.isRepeatable ? Math.min(call.leftMs, patienceMs) : call.leftMs;

@@ -28,6 +28,8 @@ export interface Config {
   zone?: string;
   /** The region for reads if no node of the zone works. By default that of the zone's nodes. */
   region?: string;
+  /** Reads go to all voters in turn, or to all nodes of the caller's region. */
+  spreadReads?: boolean;
   /** Never connects to the addresses that nodes advertise. Set it behind a tunnel. */
   endpointsOnly?: boolean;
   /** The ID of the only cluster that may get calls. By default the first that answers. */
@@ -50,11 +52,11 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     check(number, `HOLDFAST_TIMEOUT: "${get("TIMEOUT")}" is not like 500ms, 10s or 2m`);
     timeoutMs = Number(number) * Number(UNIT_MS[unit ?? ""]);
   }
-  const only = get("ENDPOINTS_ONLY") ?? "false";
-  check(
-    /^(true|false)$/.test(only),
-    `HOLDFAST_ENDPOINTS_ONLY: "${only}" is neither true nor false`,
-  );
+  const flag = (name: string): boolean => {
+    const text = get(name) ?? "false";
+    check(/^(true|false)$/.test(text), `HOLDFAST_${name}: "${text}" is neither true nor false`);
+    return text === "true";
+  };
   return {
     endpoints: addresses("ENDPOINTS"),
     adminEndpoints: addresses("ADMIN_ENDPOINTS"),
@@ -68,7 +70,8 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
     tokenFile: get("TOKEN_FILE"),
     zone: get("ZONE"),
     region: get("REGION"),
-    endpointsOnly: only === "true",
+    spreadReads: flag("SPREAD_READS"),
+    endpointsOnly: flag("ENDPOINTS_ONLY"),
     cluster: get("CLUSTER"),
   };
 }
@@ -84,7 +87,9 @@ export function validate(config: Config): void {
     check(/^[ -~]*$/.test(config[name] ?? ""), `${name} must be printable ASCII`);
   }
   check((config.timeoutMs ?? 1) > 0, "timeoutMs must be more than 0");
-  check(typeof (config.endpointsOnly ?? false) === "boolean", "endpointsOnly must be a boolean");
+  for (const name of ["endpointsOnly", "spreadReads"] as const) {
+    check(typeof (config[name] ?? false) === "boolean", `${name} must be a boolean`);
+  }
   for (const hook of [config.traceparent, config.onAttempt]) {
     check(!hook || typeof hook === "function", "traceparent and onAttempt must be functions");
   }

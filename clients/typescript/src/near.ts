@@ -3,6 +3,8 @@
 // The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
 // much slower than another near node, or has stopped answering. Without a near node that is well,
 // reads go where they would go without a zone.
+//
+// A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
 
 import { isAddress } from "./config.js";
 import type * as v1 from "./gen/v1.js";
@@ -15,6 +17,9 @@ const REST_MS = 5000;
 const SLOW_FACTOR = 3;
 const SLOW_MARGIN_MS = 10;
 const SILENCE_MS_MAX = 500;
+/** The leader also makes the changes. So it is spared this many spread reads for each. */
+const SPARED_PER_CHANGE = 16;
+const SPARED_MAX = 256;
 
 class Node {
   isInZone = false;
@@ -34,11 +39,13 @@ class Node {
 export class Nearby {
   #nodes = new Map<string, Node>();
   #turn = Math.floor(Math.random() * 2 ** 16);
+  #spared = 0;
   #askedAt = -Infinity;
 
   constructor(
     readonly zone: string,
     readonly region: string,
+    readonly spreads: boolean,
     private readonly answers: (address: string) => boolean,
   ) {}
 
@@ -60,14 +67,27 @@ export class Nearby {
     const known = this.#nodes;
     this.#nodes = new Map();
     for (const one of listed) {
-      const isNear = isInZone(one) || (region !== "" && one.location?.region === region);
+      const isSpreadTo = this.spreads && !one.location?.readReplica;
+      const isNear = isInZone(one) || (region ? one.location?.region === region : isSpreadTo);
       if (!isNear || !isAddress(one.address)) continue;
       const node = known.get(one.address) ?? new Node();
-      node.isInZone = isInZone(one);
+      node.isInZone = isInZone(one) && !this.spreads;
       this.#nodes.set(one.address, node);
       // This starts its probe, so that it is ready for the next read.
       this.answers(one.address);
     }
+  }
+
+  /** Notes that the leader gets a change. */
+  noteChange(): void {
+    if (this.spreads) this.#spared = Math.min(SPARED_MAX, this.#spared + SPARED_PER_CHANGE);
+  }
+
+  /** Whether the next read should avoid the leader. */
+  sparesLeader(): boolean {
+    const spares = this.#spared > 0;
+    if (spares) this.#spared--;
+    return spares;
   }
 
   /** A near node that is well. It is `shunned` only if there is no other. */

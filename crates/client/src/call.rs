@@ -171,9 +171,15 @@ impl Call<'_> {
 
     /// The target of the next attempt.
     fn pick(&self) -> (Target, Option<Attempt<'_>>) {
-        let near = self
-            .nearby
-            .and_then(|nearby| nearby.pick(self.endpoints.avoided().as_deref()));
+        let near = self.nearby.and_then(|nearby| {
+            let avoids_leader = self.endpoints.avoids_leader || nearby.spares_leader();
+            nearby.pick(
+                avoids_leader
+                    .then(|| self.endpoints.leader())
+                    .flatten()
+                    .as_deref(),
+            )
+        });
         match near {
             Some((target, attempt)) => (target, Some(attempt)),
             None => (self.endpoints.pick(), None),

@@ -10,7 +10,7 @@ use crate::call::{Call, Effect};
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::Endpoints;
 use crate::error::ClientError;
-use crate::gathering::Gatherer;
+use crate::gathering::{Gatherer, Lone};
 use crate::near::{Near, Nearby};
 use crate::token::TokenSource;
 use crate::transport::{Connector, InvalidEndpoint};
@@ -28,13 +28,15 @@ const LIST_DEADLINE: Duration = Duration::from_secs(5);
 /// admin port have no request id, and are not retried if their outcome is unknown. Read the state
 /// then, and compare.
 ///
-/// If a process makes dozens of reads at once, two clients that connect separately get more of them
-/// done than one.
+/// Concurrent calls of a client and its clones are sent together, which costs both sides far less.
+/// Each call has the same result as alone.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     /// `None`: each call is sent alone.
     pub(crate) gatherer: Option<Arc<Gatherer>>,
+    /// `None`: reads go to the leader.
+    pub(crate) nearby: Option<Arc<Nearby>>,
 }
 
 pub(crate) struct Shared {
@@ -45,7 +47,6 @@ pub(crate) struct Shared {
     /// The same addresses, for calls that followers should answer.
     pub(crate) followers: Endpoints,
     pub(crate) admin: Option<Endpoints>,
-    nearby: Option<Nearby>,
 }
 
 impl Client {
@@ -93,21 +94,40 @@ impl Client {
                 start,
             )?)
         };
-        let nearby = (near != Near::default())
-            .then(|| Nearby::new(near, connector.clone(), crate::backoff::draw_index(1 << 16)));
         let client = Client {
-            gatherer: None,
+            gatherer: Some(Arc::new(Gatherer::new(connector.parties, Lone::Alone))),
+            nearby: None,
             shared: Arc::new(Shared {
                 config,
                 admin_connector,
                 accounts,
                 followers,
                 admin,
-                nearby,
             }),
         };
-        client.nearby();
-        Ok(client)
+        Ok(match near == Near::default() {
+            true => client,
+            false => client.reading_near(near, false),
+        })
+    }
+
+    /// A clone that spreads its reads over all voters, or over all nodes of the caller's region if
+    /// it has one. The reads are as fresh as before. A node that is slow or fails gets none for a
+    /// while. Must run within a Tokio runtime.
+    #[must_use]
+    pub fn spreading_reads(&self) -> Client {
+        let near = self.nearby.as_ref().map(|nearby| nearby.caller.clone());
+        self.clone().reading_near(near.unwrap_or_default(), true)
+    }
+
+    fn reading_near(mut self, near: Near, spreads: bool) -> Client {
+        let (connector, turn) = (
+            self.shared.accounts.connector(),
+            crate::backoff::draw_index(1 << 16),
+        );
+        self.nearby = Some(Arc::new(Nearby::new(near, spreads, connector.clone(), turn)));
+        self.nearby();
+        self
     }
 
     /// Names the cluster's ID, so that even the first call goes to no other cluster. Without this,
@@ -118,9 +138,9 @@ impl Client {
         Ok(self)
     }
 
-    /// The near nodes, if the caller has a zone or a region. Asks for their list if that is due.
+    /// The near nodes, unless reads go to the leader. Asks for their list if that is due.
     fn nearby(&self) -> Option<&Nearby> {
-        let nearby = self.shared.nearby.as_ref()?;
+        let nearby = self.nearby.as_deref()?;
         if nearby.wants_list() {
             tokio::spawn(self.clone().learn_nodes());
         }
@@ -132,7 +152,7 @@ impl Client {
         Box::pin(async move {
             let options = CallOptions::deadline(LIST_DEADLINE);
             let listed = self.list_nodes(v1::ListNodesRequest {}, &options).await;
-            let Some(nearby) = &self.shared.nearby else { return };
+            let Some(nearby) = &self.nearby else { return };
             if let Some(listed) = listed.ok().filter(|listed| !listed.nodes.is_empty()) {
                 nearby.learn(&listed.nodes);
             }

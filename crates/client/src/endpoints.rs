@@ -135,9 +135,9 @@ impl Endpoints {
         self.lock().seeds.len()
     }
 
-    /// The leader, if it is known and should be avoided.
-    pub(crate) fn avoided(&self) -> Option<String> {
-        self.avoids_leader.then(|| self.lock().leader.clone()).flatten()
+    /// The leader, if it is known.
+    pub(crate) fn leader(&self) -> Option<String> {
+        self.lock().leader.clone()
     }
 
     /// Chooses the target of the next attempt.
@@ -176,6 +176,10 @@ impl Endpoints {
             .channels
             .insert(address.to_owned(), (channel.clone(), Instant::now()));
         Some(channel)
+    }
+
+    pub(crate) fn connector(&self) -> &Connector {
+        &self.connector
     }
 
     pub(crate) fn parties(&self) -> &Parties {

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,26 +38,49 @@ const WAIT_MAX: Duration = Duration::from_millis(1);
 const UNSUPPORTED: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// A clone that sends concurrent calls together, which costs both sides far less. Its clones
-    /// share their batches. Each call has the same result as with this client. Lists, streams,
-    /// large requests, retries, and calls to nodes before release 0.4.0 are sent alone.
+    /// A clone with batches of its own, in which even a lone call is sent. A usual client sends
+    /// such a call at once, by itself. Lists, streams, large requests, retries, and calls to nodes
+    /// before release 0.4.0 are always sent alone.
     #[must_use]
     pub fn gathering(&self) -> Client {
-        let gatherer = Gatherer {
-            parties: self.shared.accounts.parties().clone(),
-            queues: Mutex::default(),
-        };
-        Client {
-            shared: self.shared.clone(),
-            gatherer: Some(Arc::new(gatherer)),
-        }
+        let gatherer = Gatherer::new(self.shared.accounts.parties().clone(), Lone::Batched);
+        let mut client = self.clone();
+        client.gatherer = Some(Arc::new(gatherer));
+        client
     }
+
+    /// A clone that sends each call alone.
+    #[must_use]
+    pub fn without_gathering(&self) -> Client {
+        let mut client = self.clone();
+        client.gatherer = None;
+        client
+    }
+}
+
+/// How a call is sent while no other is under way.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Lone {
+    Alone,
+    Batched,
 }
 
 /// The queues of a client, by the address of their node.
 pub(crate) struct Gatherer {
     parties: Parties,
+    lone: Lone,
+    /// The number of batchable calls that are under way.
+    running: AtomicUsize,
     queues: Mutex<BTreeMap<String, mpsc::UnboundedSender<Waiting>>>,
+}
+
+/// Counts a call as under way until it is dropped.
+pub(crate) struct Running<'g>(&'g AtomicUsize);
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// What becomes of a call. `None`: it was not carried out, and must be sent alone.
@@ -113,9 +137,25 @@ impl<R> Batched<'_, R> {
 }
 
 impl Gatherer {
-    /// The call for a request, if a batch can carry it.
-    pub(crate) fn batched<M: Rpc, R: Message + Default>(&self, request: &M) -> Option<Batched<'_, R>> {
-        (M::METHOD.is_batchable && request.encoded_len() <= REQUEST_BYTES_MAX).then(|| Batched {
+    pub(crate) fn new(parties: Parties, lone: Lone) -> Self {
+        Gatherer {
+            parties,
+            lone,
+            running: AtomicUsize::new(0),
+            queues: Mutex::default(),
+        }
+    }
+
+    /// Begins a call, if a batch can carry it. It has a part of a batch unless it is sent alone.
+    pub(crate) fn begin<M: Rpc, R: Message + Default>(
+        &self,
+        request: &M,
+    ) -> Option<(Running<'_>, Option<Batched<'_, R>>)> {
+        if !M::METHOD.is_batchable || request.encoded_len() > REQUEST_BYTES_MAX {
+            return None;
+        }
+        let others = self.running.fetch_add(1, Ordering::Relaxed);
+        let batched = (others > 0 || self.lone == Lone::Batched).then(|| Batched {
             gatherer: self,
             call: v1::BatchedCall {
                 method: M::METHOD.name.to_owned(),
@@ -123,7 +163,8 @@ impl Gatherer {
                 ..v1::BatchedCall::default()
             },
             decode: R::decode,
-        })
+        });
+        Some((Running(&self.running), batched))
     }
 
     fn queue(&self, address: &str) -> mpsc::UnboundedSender<Waiting> {

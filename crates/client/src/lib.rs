@@ -13,12 +13,13 @@
 //! passed first, and then repeating the call with [`Failure::request_id`] returns the result. Or
 //! the id is so old that the cluster may have forgotten it.
 //!
-//! With [`Client::connect_near`], reads stay in the caller's zone or region instead.
+//! With [`Client::connect_near`], reads stay in the caller's zone or region instead. With
+//! [`Client::spreading_reads`], they go to all voters.
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
-//! again. A [`Watch`] follows all changes and resumes by itself. [`Client::gathering`] sends
-//! concurrent calls together. A [`Gather`] is a short form of it for one realm. [`Sessions`] begins,
-//! checks and ends sessions.
+//! again. A [`Watch`] follows all changes and resumes by itself. Concurrent calls are sent
+//! together. A [`Gather`] has short forms of some calls in one realm. [`Sessions`] begins, checks
+//! and ends sessions.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]

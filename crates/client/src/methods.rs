@@ -37,8 +37,10 @@ macro_rules! function {
                 options: &CallOptions,
             ) -> Result<v1::$response, ClientError> {
                 let (call, gatherer) = self.prepare(&mut request, options)?;
-                let batched = gatherer.and_then(|gatherer| gatherer.batched(&request));
-                call.run_with(batched, request, |channel, request| async move {
+                let (_running, batched) = gatherer
+                    .and_then(|gatherer| gatherer.begin(&request))
+                    .unzip();
+                call.run_with(batched.flatten(), request, |channel, request| async move {
                     let stub = v1::$module::$stub::new(channel);
                     stub.max_decoding_message_size(ANSWER_BYTES_MAX)
                         .$name(request)
@@ -66,6 +68,9 @@ impl Client {
     ) -> Result<(Call<'a>, Option<&'a Gatherer>), ClientError> {
         let effect = complete(request, options);
         if R::METHOD.is_on_client_port() {
+            if let Some(nearby) = self.nearby.as_ref().filter(|_| effect != Effect::Read) {
+                nearby.note_change();
+            }
             Ok((self.call(options, effect), self.gatherer.as_deref()))
         } else {
             Ok((self.admin_call(options, effect)?, None))

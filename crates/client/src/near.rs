@@ -3,6 +3,8 @@
 //! The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
 //! much slower than another near node, or has stopped answering. Without a near node that is well,
 //! reads go where they would go without a zone.
+//!
+//! A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
 
 use std::time::Duration;
 
@@ -27,6 +29,13 @@ const SLOW_MARGIN: Duration = Duration::from_millis(10);
 /// A node has stopped answering if calls have waited this much longer than a slow one takes.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
+/// How many reads in a row go to one node if they are spread, so that they can share a batch.
+const RUN: usize = 32;
+/// The leader also makes the changes. So it is spared this many spread reads for each, and at most
+/// [`SPARED_MAX`] after a burst.
+const SPARED_PER_CHANGE: usize = 16;
+const SPARED_MAX: usize = 256;
+
 /// Where the caller runs, with the names of the settings `node.zone` and `node.region`. An empty
 /// name means none. Without a region, that of the zone's nodes is used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +48,8 @@ pub struct Near {
 
 /// The nodes near the caller.
 pub(crate) struct Nearby {
-    caller: Near,
+    pub(crate) caller: Near,
+    spreads: bool,
     connector: Connector,
     state: Mutex<State>,
     /// Whether the first attempt to get the list has ended.
@@ -50,6 +60,8 @@ struct State {
     nodes: Vec<Node>,
     /// Counts the choices, so that the nodes take turns.
     turn: usize,
+    /// How many of the next reads avoid the leader.
+    spared: usize,
     /// When the list was last asked for.
     asked: Option<Instant>,
 }
@@ -90,14 +102,16 @@ pub(crate) struct Attempt<'a> {
 
 impl Nearby {
     /// `turn` selects the first node, so that not all clients begin with the same.
-    pub(crate) fn new(caller: Near, connector: Connector, turn: usize) -> Self {
+    pub(crate) fn new(caller: Near, spreads: bool, connector: Connector, turn: usize) -> Self {
         let state = State {
             nodes: Vec::new(),
             turn,
+            spared: 0,
             asked: None,
         };
         Nearby {
             caller,
+            spreads,
             connector,
             state: Mutex::new(state),
             has_asked: watch::channel(false).0,
@@ -122,10 +136,11 @@ impl Nearby {
 
     /// Keeps the near nodes of this list.
     pub(crate) fn learn(&self, listed: &[v1::NodeEndpoint]) {
+        let nowhere = v1::Location::default();
         let located = || {
             listed
                 .iter()
-                .filter_map(|node| Some((node, node.location.as_ref()?)))
+                .map(|node| (node, node.location.as_ref().unwrap_or(&nowhere)))
         };
         let Near { zone, region } = &self.caller;
         let is_in_zone = |at: &v1::Location| {
@@ -136,9 +151,11 @@ impl Nearby {
             .map_or(region, |(_, at)| &at.region);
         let mut state = self.state.lock();
         let mut known = std::mem::take(&mut state.nodes);
-        for (node, at) in
-            located().filter(|(_, at)| is_in_zone(at) || (!region.is_empty() && at.region == *region))
-        {
+        let is_near = |at: &v1::Location| match region.is_empty() {
+            true => is_in_zone(at) || (self.spreads && !at.read_replica),
+            false => is_in_zone(at) || at.region == *region,
+        };
+        for (node, at) in located().filter(|(_, at)| is_near(at)) {
             let address = canonical_address(&node.address);
             // A node that was rebuilt has the address of its former self for a while.
             if state.nodes.iter().any(|node| node.address == address) {
@@ -151,7 +168,7 @@ impl Nearby {
                 }
                 None => (self.connector.channel(&address), Health::default()),
             };
-            let is_in_zone = is_in_zone(at);
+            let is_in_zone = is_in_zone(at) && !self.spreads;
             state.nodes.extend(channel.ok().map(|channel| Node {
                 address,
                 channel,
@@ -159,6 +176,20 @@ impl Nearby {
                 health,
             }));
         }
+    }
+
+    /// Notes that the leader gets a change.
+    pub(crate) fn note_change(&self) {
+        if self.spreads {
+            let spared = &mut self.state.lock().spared;
+            *spared = SPARED_MAX.min(*spared + SPARED_PER_CHANGE);
+        }
+    }
+
+    /// Whether the next read should avoid the leader.
+    pub(crate) fn spares_leader(&self) -> bool {
+        let spared = &mut self.state.lock().spared;
+        std::mem::replace(spared, spared.saturating_sub(1)) > 0
     }
 
     /// The near node for the next attempt, if one is well. `shunned` is used only if no other is.
@@ -171,7 +202,8 @@ impl Nearby {
             is_well.then_some((Some(&*node.address) != shunned, node.is_in_zone))
         };
         let best = Some(state.nodes.iter().filter_map(rank).max()?);
-        let turn = state.turn % state.nodes.iter().filter(|node| rank(node) == best).count();
+        let turn = state.turn / if self.spreads { RUN } else { 1 };
+        let turn = turn % state.nodes.iter().filter(|node| rank(node) == best).count();
         let node = state
             .nodes
             .iter_mut()
@@ -246,20 +278,29 @@ mod tests {
 
     /// A caller in zone `a`, which has two nodes. Its region has a third.
     fn nearby() -> Nearby {
+        nearby_in("a", false)
+    }
+
+    fn nearby_in(zone: &str, spreads: bool) -> Nearby {
         let node = |(address, region, zone): (&str, &str, &str)| v1::NodeEndpoint {
             address: address.into(),
             location: Some(v1::Location {
                 zone: zone.into(),
                 region: region.into(),
-                read_replica: false,
+                read_replica: region == "us",
             }),
             ..Default::default()
         };
         let caller = Near {
-            zone: "a".into(),
+            zone: zone.into(),
             ..Near::default()
         };
-        let nearby = Nearby::new(caller, Connector::new(&ClientConfig::default()).unwrap(), 0);
+        let nearby = Nearby::new(
+            caller,
+            spreads,
+            Connector::new(&ClientConfig::default()).unwrap(),
+            0,
+        );
         nearby.learn(
             &[
                 ("a:1", "eu", "a"),
@@ -296,6 +337,30 @@ mod tests {
         assert!(nearby.pick(None).is_none(), "another region is not near");
         tokio::time::sleep(REST).await;
         assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spread_reads_go_to_all_voters_or_to_the_whole_region() {
+        for (zone, expected) in [("", "a:1 a:2 b:1"), ("a", "a:1 a:2 b:1"), ("c", "c:1")] {
+            let nearby = nearby_in(zone, true);
+            let picked = (0..3 * RUN).map(|_| nearby.pick(None).unwrap().0.address);
+            let picked = std::collections::BTreeSet::from_iter(picked);
+            assert_eq!(Vec::from_iter(picked).join(" "), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn changes_spare_the_leader_some_spread_reads() {
+        let spared = |spreads, changes| {
+            let nearby = nearby_in("a", spreads);
+            (0..changes).for_each(|_| nearby.note_change());
+            (0..1_000).filter(|_| nearby.spares_leader()).count()
+        };
+        assert_eq!(
+            [0, 2, 100].map(|changes| spared(true, changes)),
+            [0, 32, SPARED_MAX]
+        );
+        assert_eq!(spared(false, 2), 0);
     }
 
     #[tokio::test(start_paused = true)]

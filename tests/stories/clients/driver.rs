@@ -40,6 +40,7 @@ pub(super) struct Settings {
     pub(super) server_name: Option<&'static str>,
     /// Empty: none.
     pub(super) zone: String,
+    pub(super) spreads_reads: bool,
 }
 
 impl Settings {
@@ -82,6 +83,7 @@ impl Driver {
             .env("HOLDFAST_ENDPOINTS", settings.endpoints.join(","))
             .env("HOLDFAST_REALM", &settings.realm)
             .env("HOLDFAST_ZONE", &settings.zone)
+            .env("HOLDFAST_SPREAD_READS", settings.spreads_reads.to_string())
             .env("HOLDFAST_TIMEOUT", format!("{}s", settings.timeout.as_secs()))
             .env("HOLDFAST_TLS_CA", &settings.ca)
             .env("HOLDFAST_TLS_CERT", format!("{}.pem", settings.identity))
@@ -210,7 +212,10 @@ impl Native {
             zone: settings.zone.clone(),
             ..Near::default()
         };
-        let client = Client::connect_near(settings.config(), near).unwrap();
+        let mut client = Client::connect_near(settings.config(), near).unwrap();
+        if settings.spreads_reads {
+            client = client.spreading_reads();
+        }
         let realm = format!("realms/{}", settings.realm);
         let gather = client.gather(&realm, CallOptions::default());
         Self {

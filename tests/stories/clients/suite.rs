@@ -37,6 +37,7 @@ pub(super) struct World {
 pub(super) async fn run(libraries: &[Library]) {
     let mut world = World::start(libraries).await;
     zones::reads_stay_near(libraries, &mut world).await;
+    zones::spread_reads_outlast_a_voter(libraries, &mut world).await;
     let crowds = join_all(libraries.iter().map(|library| Crowd::start(library, &world))).await;
     let (crowds, watches): (Vec<_>, Vec<_>) = crowds.into_iter().unzip();
     let ended = Cell::new(false);
@@ -100,6 +101,7 @@ impl World {
             identity: self.authority.file(OPERATOR),
             server_name: None,
             zone: String::new(),
+            spreads_reads: false,
         }
     }
 

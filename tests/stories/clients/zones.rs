@@ -1,4 +1,5 @@
-//! The part of the suite in which callers have a zone. Each node is a zone of the same region.
+//! The part of the suite in which callers have a zone, or spread their reads. Each node is a zone
+//! of the same region.
 
 use std::cell::Cell;
 use std::fs;
@@ -48,7 +49,7 @@ pub(super) async fn reads_stay_near(libraries: &[Library], world: &mut World) {
                 answers.next().await.unwrap();
                 watch.set(Some(answers));
             };
-            served(cluster, &GETS, read(driver)).await == [near]
+            served(cluster, &GETS, read(driver, "0")).await == [near]
                 && served(cluster, &WATCHES, open).await == [near]
         })
         .await;
@@ -58,7 +59,7 @@ pub(super) async fn reads_stay_near(libraries: &[Library], world: &mut World) {
     let killed = Cell::new(false);
     let reading = join_all(drivers.iter().map(async |(_, driver)| {
         while !killed.get() {
-            read(driver).await;
+            read(driver, "0").await;
         }
     }));
     join(reading, async {
@@ -70,7 +71,7 @@ pub(super) async fn reads_stay_near(libraries: &[Library], world: &mut World) {
     // Without a region, all reads would now go to the leader.
     for (library, driver) in &drivers {
         let what = format!("{} reads from both other nodes of its region", library.name);
-        let both = async || served(&world.cluster, &GETS, read(driver)).await.len() == 2;
+        let both = async || served(&world.cluster, &GETS, read(driver, "0")).await.len() == 2;
         eventually(&what, both).await;
     }
     drivers[0].1.ask("bump ada").await.unwrap();
@@ -83,11 +84,39 @@ pub(super) async fn reads_stay_near(libraries: &[Library], world: &mut World) {
     world.leader().await;
 }
 
+/// The callers know only the leader. A follower freezes, and then dies.
+pub(super) async fn spread_reads_outlast_a_voter(libraries: &[Library], world: &mut World) {
+    let leader = world.leader().await;
+    let settings = Settings {
+        endpoints: vec![world.cluster.client_address(leader)],
+        spreads_reads: true,
+        ..world.settings_in("default")
+    };
+    let drivers = Vec::from_iter(libraries.iter().map(|library| Driver::start(library, &settings)));
+    // Enough for a turn of each node, even if a library sends some reads in a row to one.
+    let read_often = async |driver: &Driver| {
+        for _ in 0..8 {
+            read(driver, "1").await;
+        }
+    };
+    for (library, driver) in libraries.iter().zip(&drivers) {
+        let all = async || served(&world.cluster, &GETS, read_often(driver)).await.len() == 3;
+        eventually(&format!("{} reads from all voters", library.name), all).await;
+    }
+    let follower = leader % 3 + 1;
+    world.cluster.freeze(follower);
+    join_all(drivers.iter().map(read_often)).await;
+    world.cluster.kill(follower);
+    join_all(drivers.iter().map(read_often)).await;
+    world.cluster.spawn(follower);
+    world.leader().await;
+}
+
 /// Reads alone and then concurrently. No read may fail.
-async fn read(driver: &Driver) {
+async fn read(driver: &Driver, expected: &str) {
     for count in [1, 1, READS] {
         for answer in join_all((0..count).map(|_| driver.ask("get ada"))).await {
-            assert_eq!(answer.as_deref(), Ok("0"));
+            assert_eq!(answer.as_deref(), Ok(expected));
         }
     }
 }

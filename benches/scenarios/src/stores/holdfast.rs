@@ -139,11 +139,19 @@ impl System for Holdfast {
             as_if_remote()?;
             options.attempts_max = Some(1);
         }
-        let spreads = job.spreads_reads;
-        let spread = |client: Client| if spreads { client.spreading_reads() } else { client };
+        // A flood is worst if each of its calls is a request of its own.
+        let (spreads, floods) = (
+            job.spreads_reads,
+            job.limit.is_some() || token == Some(Token::Forged),
+        );
+        let adapted = |client: Client| match (spreads, floods) {
+            (true, _) => client.spreading_reads(),
+            (false, true) => client.without_gathering(),
+            (false, false) => client,
+        };
         let connect = || {
             (0..clients)
-                .map(|_| client_of(site, caller, region, token).map(spread))
+                .map(|_| client_of(site, caller, region, token).map(adapted))
                 .collect::<Result<_>>()
         };
         match job.items {

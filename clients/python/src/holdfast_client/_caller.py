@@ -48,8 +48,8 @@ class Caller:
         self._admin_ports = Nodes(config.admin_endpoints, lambda _: None)
         self._client_ports = Nodes(config.endpoints, self._probe)
         self._nearby = None
-        if config.zone or config.region:
-            self._nearby = Nearby(config.zone, config.region, self._client_ports.answers)
+        if config.zone or config.region or config.spread_reads:
+            self._nearby = Nearby(config, self._client_ports.answers)
         self._listing: asyncio.Task[None] | None = None
         self._probes: dict[str, asyncio.Task[None]] = {}
 
@@ -95,6 +95,8 @@ class Caller:
             raise ValueError(f"{call.method.path} needs admin_endpoints (HOLDFAST_ADMIN_ENDPOINTS)")
         is_stream = call.method.descriptor.server_streaming
         patience = _ATTEMPT_S if is_stream else max(_ATTEMPT_S, call.method.rules.deadline_s / 3)
+        if self._nearby and not (call.is_read or call.method.is_admin):
+            self._nearby.note_change()
         nearby = self._nearby_for(call)
         if nearby and nearby.wants_list() and (not self._listing or self._listing.done()):
             self._listing = asyncio.create_task(self._list_nodes(nearby))
@@ -112,7 +114,8 @@ class Caller:
             if self.channels.closed and call.may_have_applied and not call.is_read:
                 break
             # Streams leave the leader its time for writes.
-            near = nearby.pick(nodes.leader if is_stream else None) if nearby else None
+            avoids_leader = is_stream or (nearby is not None and nearby.spares_leader())
+            near = nearby.pick(nodes.leader if avoids_leader else None) if nearby else None
             address = call.node or near or nodes.pick(follower=is_stream)
             limit = min(call.left(), patience) if call.is_repeatable else call.left()
             with nearby.timing(address) if nearby else contextlib.nullcontext():

@@ -50,6 +50,8 @@ class Config:
     token_supplier: Callable[[], str | Awaitable[str]] | None = field(default=None, repr=False)
     """Returns the bearer token for each attempt, so it should cache. A coroutine function runs on
     the client's loop. Any other function runs in a thread of its own, and may block."""
+    spread_reads: bool = False
+    """Reads go to all voters in turn, or to all nodes of the caller's region."""
 
     def __post_init__(self) -> None:
         if not self.endpoints or isinstance(self.endpoints, str):
@@ -62,8 +64,9 @@ class Config:
                 raise ValueError(f"{name} must be printable ASCII")
         if self.timeout is not None and not self.timeout > 0:
             raise ValueError("timeout must be more than 0 seconds")
-        if self.endpoints_only not in (True, False):
-            raise ValueError("endpoints_only must be True or False")
+        for name in ("endpoints_only", "spread_reads"):
+            if getattr(self, name) not in (True, False):
+                raise ValueError(f"{name} must be True or False")
         if not all(hook is None or callable(hook) for hook in (self.traceparent, self.on_attempt)):
             raise ValueError("traceparent and on_attempt must be functions")
         if bool(self.tls_cert) != bool(self.tls_key):
@@ -97,13 +100,16 @@ class Config:
         def addresses(name: str) -> list[str]:
             return [part.strip() for part in (get(name) or "").split(",") if part.strip()]
 
+        def flag(name: str) -> bool:
+            if (text := get(name) or "false") not in ("true", "false"):
+                raise ValueError(f"HOLDFAST_{name}: {text!r} is neither true nor false")
+            return text == "true"
+
         timeout = None
         if text := get("TIMEOUT"):
             if not (found := re.fullmatch(r"(\d+(?:\.\d+)?)(ms|[smhd]?)", text)):
                 raise ValueError(f"HOLDFAST_TIMEOUT: {text!r} is not like 500ms, 10s or 2m")
             timeout = float(found[1]) * _SECONDS[found[2]]
-        if (only := get("ENDPOINTS_ONLY") or "false") not in ("true", "false"):
-            raise ValueError(f"HOLDFAST_ENDPOINTS_ONLY: {only!r} is neither true nor false")
         return cls(
             endpoints=addresses("ENDPOINTS"),
             admin_endpoints=addresses("ADMIN_ENDPOINTS"),
@@ -116,7 +122,8 @@ class Config:
             tls_server_name=get("TLS_SERVER_NAME"),
             zone=get("ZONE") or "",
             region=get("REGION") or "",
-            endpoints_only=only == "true",
+            endpoints_only=flag("ENDPOINTS_ONLY"),
+            spread_reads=flag("SPREAD_READS"),
             cluster=get("CLUSTER") or "",
             token_file=get("TOKEN_FILE"),
         )

@@ -3,6 +3,8 @@
 The nodes of a zone take turns. One that has failed is left out for a while. So is one that is much
 slower than another near node, or has stopped answering. Without a near node that is well, reads go
 where they would go without a zone.
+
+A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
 """
 
 import math
@@ -14,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from . import v1
-from ._config import is_address
+from ._config import Config, is_address
 
 _LIST_AGE_S_MAX = 30
 # If no near node is well, one may have been added or replaced.
@@ -24,6 +26,9 @@ _REST_S = 5
 _SLOW_FACTOR = 3
 _SLOW_MARGIN_S = 0.01
 _SILENCE_S_MAX = 0.5
+# The leader also makes the changes. So it is spared this many spread reads for each.
+_SPARED_PER_CHANGE = 16
+_SPARED_MAX = 256
 
 
 @dataclass
@@ -43,10 +48,12 @@ class _Node:
 class Nearby:
     """The nodes near the caller."""
 
-    def __init__(self, zone: str, region: str, answers: Callable[[str], bool]) -> None:
-        self._zone, self._region, self._answers = zone, region, answers
+    def __init__(self, config: Config, answers: Callable[[str], bool]) -> None:
+        self._zone, self._region, self._answers = config.zone, config.region, answers
+        self._spreads = config.spread_reads
         self._nodes: dict[str, _Node] = {}
         self._turn = random.randrange(1 << 16)
+        self._spared = 0
         self._asked_at = -math.inf
 
     def wants_list(self) -> bool:
@@ -67,12 +74,23 @@ class Nearby:
         known, self._nodes = self._nodes, {}
         for one in listed:
             is_in_zone = self._is_in_zone(one.location)
-            is_near = is_in_zone or (region and one.location.region == region)
+            is_spread_to = self._spreads and not one.location.read_replica
+            is_near = is_in_zone or (one.location.region == region if region else is_spread_to)
             if is_near and is_address(one.address):
                 self._nodes[one.address] = known.get(one.address) or _Node()
-                self._nodes[one.address].is_in_zone = is_in_zone
+                self._nodes[one.address].is_in_zone = is_in_zone and not self._spreads
                 # This starts its probe, so that it is ready for the next read.
                 self._answers(one.address)
+
+    def note_change(self) -> None:
+        """Notes that the leader gets a change."""
+        if self._spreads:
+            self._spared = min(_SPARED_MAX, self._spared + _SPARED_PER_CHANGE)
+
+    def spares_leader(self) -> bool:
+        """Whether the next read should avoid the leader."""
+        spares, self._spared = self._spared > 0, max(0, self._spared - 1)
+        return spares
 
     def pick(self, shunned: str | None) -> str | None:
         """A near node that is well. It is `shunned` only if there is no other."""

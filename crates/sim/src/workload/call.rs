@@ -161,7 +161,7 @@ impl Caller {
             client: if number % 3 == 1 {
                 client.gathering()
             } else {
-                client
+                client.without_gathering()
             },
             recorder,
             world,

@@ -41,7 +41,7 @@ final class Connection {
   private final Nodes admins;
   private final Nodes chosen;
 
-  /** Null without a zone and a region. */
+  /** Null if reads go to the leader. */
   private final Nearby nearby;
 
   /** Completes when the first request for the list of nodes has ended, in whichever way. */
@@ -63,8 +63,8 @@ final class Connection {
     streams = new Nodes(this, settings.endpoints, certificates, Preference.FOLLOWER);
     admins = new Nodes(this, settings.adminEndpoints, certificates, Preference.LEADER);
     chosen = new Nodes(this, settings.adminEndpoints, certificates, Preference.CONFIGURED);
-    boolean located = !settings.zone.isEmpty() || !settings.region.isEmpty();
-    nearby = located ? new Nearby(settings.zone, settings.region) : null;
+    boolean chooses = settings.spreadReads || !(settings.zone + settings.region).isEmpty();
+    nearby = chooses ? new Nearby(settings) : null;
     caller = settings.caller;
     cluster = new ClusterId(settings.cluster);
     endpointsOnly = settings.endpointsOnly;
@@ -103,8 +103,11 @@ final class Connection {
 
   /** Begins an attempt on a near node. Null: the call goes where it would go without a zone. */
   Nearby.Visit visit(Rules rules) {
+    if (!staysNear(rules)) {
+      return null;
+    }
     Nodes nodes = nodesFor(rules);
-    return staysNear(rules) ? nearby.pick(nodes.shunned(), nodes::hasAnswered) : null;
+    return nearby.pick(nodes.shunned(nearby.sparesLeader()), nodes::hasAnswered);
   }
 
   /**
@@ -112,6 +115,9 @@ final class Connection {
    * first list and for probes, because it stays on its node.
    */
   void prepare(Rules rules, long waitNsMax, Runnable submit) {
+    if (nearby != null && rules.effect() != Effect.EFFECT_READ && !rules.onAdminPort()) {
+      nearby.noteChange();
+    }
     if (staysNear(rules) && nearby.wantsList()) {
       after(0, this::listNodes);
     }

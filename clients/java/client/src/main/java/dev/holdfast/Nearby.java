@@ -19,6 +19,8 @@ import java.util.function.Predicate;
  * <p>The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
  * much slower than another near node, or has stopped answering. Without a near node that is well,
  * reads go where they would go without a zone.
+ *
+ * <p>A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
  */
 final class Nearby {
   private static final long LIST_AGE_NS_MAX = TimeUnit.SECONDS.toNanos(30);
@@ -35,15 +37,23 @@ final class Nearby {
   private static final long SILENCE_NS_MAX = TimeUnit.MILLISECONDS.toNanos(500);
   private static final int ANSWERS_KEPT = 4;
 
+  /** The leader also makes the changes. So it is spared this many spread reads for each. */
+  private static final int SPARED_PER_CHANGE = 16;
+
+  private static final int SPARED_MAX = 256;
+
   private final String zone;
   private final String region;
+  private final boolean spreads;
   private Map<String, Node> nodes = Map.of();
   private int turn = ThreadLocalRandom.current().nextInt();
+  private int spared;
   private long askedNs = System.nanoTime() - LIST_AGE_NS_MAX;
 
-  Nearby(String zone, String region) {
-    this.zone = zone;
-    this.region = region;
+  Nearby(Settings settings) {
+    zone = settings.zone;
+    region = settings.region;
+    spreads = settings.spreadReads;
   }
 
   /** Whether the list should be asked for now. If so, notes that it is. */
@@ -72,9 +82,11 @@ final class Nearby {
     Map<String, Node> near = new LinkedHashMap<>();
     for (NodeEndpoint one : listed) {
       Location at = one.getLocation();
-      if (isInZone(at) || !around.isEmpty() && at.getRegion().equals(around)) {
+      boolean isAround =
+          around.isEmpty() ? spreads && !at.getReadReplica() : at.getRegion().equals(around);
+      if (isInZone(at) || isAround) {
         Node node = nodes.getOrDefault(one.getAddress(), new Node(one.getAddress()));
-        node.inZone = isInZone(at);
+        node.inZone = isInZone(at) && !spreads;
         near.put(node.address, node);
       }
     }
@@ -83,6 +95,18 @@ final class Nearby {
 
   synchronized List<String> addresses() {
     return List.copyOf(nodes.keySet());
+  }
+
+  /** Notes that the leader gets a change. */
+  synchronized void noteChange() {
+    spared = spreads ? Math.min(SPARED_MAX, spared + SPARED_PER_CHANGE) : 0;
+  }
+
+  /** Whether the next read should avoid the leader. */
+  synchronized boolean sparesLeader() {
+    boolean spares = spared > 0;
+    spared -= spares ? 1 : 0;
+    return spares;
   }
 
   /** Begins an attempt, or returns null. {@code shunned} is used only if no other node is well. */

@@ -103,8 +103,8 @@ final class Nodes {
   }
 
   /** The leader, if it is known and should be avoided. */
-  synchronized String shunned() {
-    return preference == Preference.FOLLOWER ? leader : null;
+  synchronized String shunned(boolean sparesLeader) {
+    return sparesLeader || preference == Preference.FOLLOWER ? leader : null;
   }
 
   /** Whether an address that a node has named can be called. */

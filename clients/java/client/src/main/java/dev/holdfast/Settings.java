@@ -34,6 +34,7 @@ public final class Settings {
   int callsMax = 10_000;
   boolean gather = true;
   boolean endpointsOnly;
+  boolean spreadReads;
   Duration closeTimeout = Duration.ofSeconds(5);
   Executor executor;
   Supplier<String> traceparent;
@@ -49,12 +50,17 @@ public final class Settings {
         Map.ofEntries(
             Map.entry("HOLDFAST_ENDPOINTS", settings::endpoints),
             Map.entry("HOLDFAST_ADMIN_ENDPOINTS", settings::adminEndpoints),
-            Map.entry("HOLDFAST_ENDPOINTS_ONLY", text -> settings.endpointsOnly(flag(text))),
+            Map.entry(
+                "HOLDFAST_ENDPOINTS_ONLY",
+                text -> settings.endpointsOnly(flag("HOLDFAST_ENDPOINTS_ONLY", text))),
             Map.entry("HOLDFAST_CLUSTER", settings::cluster),
             Map.entry("HOLDFAST_REALM", settings::realm),
             Map.entry("HOLDFAST_CALLER", settings::caller),
             Map.entry("HOLDFAST_ZONE", settings::zone),
             Map.entry("HOLDFAST_REGION", settings::region),
+            Map.entry(
+                "HOLDFAST_SPREAD_READS",
+                text -> settings.spreadReads(flag("HOLDFAST_SPREAD_READS", text))),
             Map.entry("HOLDFAST_TIMEOUT", text -> settings.timeout(duration(text))),
             Map.entry("HOLDFAST_TOKEN_FILE", text -> settings.tokenFile(Path.of(text))),
             Map.entry("HOLDFAST_TLS_CA", text -> settings.tlsCa(Path.of(text))),
@@ -120,6 +126,12 @@ public final class Settings {
   /** The region for reads if no node of the zone works. Default: that of the zone's nodes. */
   public Settings region(String name) {
     region = name;
+    return this;
+  }
+
+  /** Whether reads go to all voters in turn, or to all nodes of the caller's region. */
+  public Settings spreadReads(boolean spread) {
+    spreadReads = spread;
     return this;
   }
 
@@ -251,9 +263,9 @@ public final class Settings {
     return Arrays.stream(text.split(",")).map(String::strip).filter(one -> !one.isEmpty()).toList();
   }
 
-  private static boolean flag(String text) {
+  private static boolean flag(String name, String text) {
     if (!text.equals("true") && !text.equals("false")) {
-      throw new IllegalArgumentException("HOLDFAST_ENDPOINTS_ONLY must be true or false");
+      throw new IllegalArgumentException(name + " must be true or false");
     }
     return text.equals("true");
   }
