@@ -341,8 +341,7 @@ mod tests {
             .unwrap();
         let (_, table) = rest.split_once("--:|\n").unwrap();
         for row in table.split_once("\n\n").unwrap().0.lines() {
-            let (_, figures) = row.split_once(" | ").unwrap();
-            assert!(page.contains(&format!("logins per second | {figures}")), "{row}");
+            assert!(page.contains(row), "{row}");
         }
     }
 
