@@ -134,6 +134,11 @@ fn writes_until_it_is_full(disk: &Path) {
     assert_stopped(engine.write(Batch::default()).map(drop));
     drop(engine);
 
+    // On a slow machine, the running engine has noticed the full disk and used up its ballast.
+    if !directory.join("ballast").exists() {
+        resize(disk, 160 + 32);
+        fs::write(directory.join("ballast"), vec![0; 32 * MIB as usize]).unwrap();
+    }
     // Another program takes the space that a failed flush may have freed.
     take_all(disk);
     let engine = open(&directory).unwrap();
