@@ -27,6 +27,9 @@ const SHOWN_MAX: i64 = 50;
 /// How long a problem may take to end by itself, as the collision in a swap of addresses does.
 const SETTLING: Duration = Duration::from_secs(2);
 
+/// The time, and the next transaction's ID in the form that rows have.
+const MOMENT: &str = "SELECT now(), txid_current() % 4294967296";
+
 pub(crate) const COLLISION: &str = "collision";
 pub(crate) const UNREADABLE: &str = "unreadable";
 const INCOMPLETE: &str = "incomplete";
@@ -329,13 +332,14 @@ impl Open {
         Open::select(db, &condition, &[&settings.accept]).await
     }
 
-    /// Those that were found by this time.
-    async fn found_by(db: &Client, settings: &Settings, time: SystemTime, busy: Busy) -> Attempt<Self> {
+    /// Those that were found by the time of a row of [`MOMENT`].
+    async fn found_by(db: &Client, settings: &Settings, moment: &Row, busy: Busy) -> Attempt<Self> {
+        let (time, transaction): (SystemTime, i64) = (moment.get(0), moment.get(1));
         let is_accepted = Facts::of(db).await?.is_accepted();
         let mut condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
         if busy == Busy::Spared {
-            condition +=
-                &format!(" AND (kind = '{DIFFERS}' AND try_time > $2 AND try_time < {HELD}) IS NOT TRUE");
+            // Each comparison writes its problem again, and only a change causes one.
+            condition += &format!(" AND NOT (kind = '{DIFFERS}' AND age(xmin) < age('{transaction}'::xid))");
         }
         Open::select(db, &condition, &[&settings.accept, &time]).await
     }
@@ -379,16 +383,16 @@ impl Open {
         catch_up: impl AsyncFn() -> Attempt<()>,
     ) -> Attempt<Self> {
         catch_up().await?;
-        let now = db.query_one("SELECT now()", &[]).await?.get(0);
+        let now = db.query_one(MOMENT, &[]).await?;
         let end = Instant::now() + SETTLING;
-        let mut open = Open::found_by(db, settings, now, busy).await?;
+        let mut open = Open::found_by(db, settings, &now, busy).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {
             is_last = Instant::now() >= end;
             tokio::time::sleep(4 * POLL).await;
             retry_collisions(db).await?;
             catch_up().await?;
-            open = Open::found_by(db, settings, now, busy).await?;
+            open = Open::found_by(db, settings, &now, busy).await?;
         }
         Ok(open)
     }

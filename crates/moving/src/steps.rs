@@ -38,7 +38,7 @@ impl Move {
                     }
                     Box::pin(session.try_put_back()).await?;
                     merged::refuse_acceptance(&db).await?;
-                    session.lasting_problems(Busy::Spared).await?.require_none()?;
+                    session.lasting_problems(Busy::Counted).await?.require_none()?;
                     Phase::Fenced
                 }
                 Phase::Switched if !realm::is_switched(&realm) => Phase::Opening,
@@ -85,7 +85,7 @@ impl Move {
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
                     merged::refuse_acceptance(&db).await?;
-                    session.lasting_problems(Busy::Counted).await?.require_none()?;
+                    session.lasting_problems(Busy::Spared).await?.require_none()?;
                     self.enter(&db, state, Phase::Closing).await?;
                 }
                 Phase::Closing | Phase::Forced => {}

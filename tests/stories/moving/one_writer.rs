@@ -1,5 +1,7 @@
 //! Neither a failover nor a forced return lets both sides take writes, even without `run`.
 
+use std::time::Duration;
+
 use holdfast_client::{CallOptions, v1};
 use holdfast_tests::eventually;
 
@@ -257,8 +259,8 @@ async fn a_user_who_keeps_changing_does_not_block_the_return() {
     site.expect("switch", 0, "").await;
     // So the account has always changed again when its row is compared.
     site.sql(
-        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN NULL; END';
-         CREATE TRIGGER slow AFTER UPDATE ON holdfast_move.state FOR EACH STATEMENT EXECUTE FUNCTION slow()",
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.5); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER UPDATE OF feed_cursor ON holdfast_move.state EXECUTE FUNCTION slow()",
     );
     let client = site.cluster.client();
     let writer = tokio::spawn(async move {
@@ -278,7 +280,8 @@ async fn a_user_who_keeps_changing_does_not_block_the_return() {
                 assert_eq!(error.reason, "REALM_MIRRORED");
                 return format!("Ada {}", number - 1);
             }
-            holdfast_tests::pause().await;
+            // Any faster, and the slow source would never catch up.
+            tokio::time::sleep(Duration::from_millis(300)).await;
         }
         unreachable!("the realm closes");
     });
