@@ -113,7 +113,7 @@ pub trait Session: Send + 'static {
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
-    /// Like [`Session::get`], on the way that checks of sessions take.
+    /// Like [`Session::get`], but the driver sends it as it sends checks of sessions.
     fn usual_get(&mut self, id: &str) -> impl Future<Output = Result<Option<Found>, Failure>> + Send {
         self.gathered_get(id)
     }

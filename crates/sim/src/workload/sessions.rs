@@ -1,8 +1,8 @@
 //! A service that begins, checks, extends, rotates and ends the sessions of any account.
 //!
-//! It uses outdated stamps and ended sessions as readily as valid ones. Other clients change the
-//! same accounts meanwhile, and record which sessions they end. Those clients are in `logins`, or
-//! in `life` for a long life. `judges::sessions` checks the answers.
+//! It uses outdated stamps and ended sessions as readily as valid ones. Meanwhile, the clients in
+//! `logins` change the same accounts, and record which sessions their changes end. In a long life,
+//! the clients in `life` do that. `judges::sessions` checks the answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
