@@ -25,6 +25,7 @@ class Node {
   isInZone = false;
   /** The fastest of the last answers counts, because some reads are slow on any node. */
   tookMs: number[] = [];
+  timed = 0;
   waiting = 0;
   silentSince = 0;
   restsUntil = 0;
@@ -112,7 +113,11 @@ export class Nearby {
       // A node that has just failed rests, and a quick failure is no quick answer.
       if (node.restsUntil <= performance.now()) {
         node.silentSince = performance.now();
-        node.tookMs = [node.silentSince - began, ...node.tookMs.slice(0, 3)];
+        // Calls that were under way together count once, or one slow batch would decide.
+        if (began >= node.timed) {
+          node.timed = node.silentSince;
+          node.tookMs = [node.timed - began, ...node.tookMs.slice(0, 3)];
+        }
       }
       return result;
     } finally {

@@ -75,8 +75,11 @@ struct Node {
 
 #[derive(Default)]
 struct Health {
-    /// How long its last answers took, newest first.
+    /// How long its last answers took, newest first. Calls that were under way together count once,
+    /// or a single slow batch would fill this.
     took: [Option<Duration>; 4],
+    /// When the newest of those answers came.
+    timed: Option<Instant>,
     /// The attempts in progress, and since when none of them has been answered.
     waiting: Option<(usize, Instant)>,
     rests_until: Option<Instant>,
@@ -246,9 +249,12 @@ impl Attempt<'_> {
             if has_failed {
                 return health.rest();
             }
-            health.took.rotate_right(1);
-            health.took[0] = Some(self.began.elapsed());
-            health.waiting = health.waiting.map(|(attempts, _)| (attempts, Instant::now()));
+            let now = Instant::now();
+            if health.timed <= Some(self.began) {
+                health.took.rotate_right(1);
+                (health.took[0], health.timed) = (Some(now - self.began), Some(now));
+            }
+            health.waiting = health.waiting.map(|(attempts, _)| (attempts, now));
         });
     }
 
@@ -361,6 +367,16 @@ mod tests {
             [0, 32, SPARED_MAX]
         );
         assert_eq!(spared(false, 2), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_batch_does_not_make_a_node_slow() {
+        let nearby = nearby();
+        used(&nearby, |_| Some(1)).await;
+        let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick(Some("a:2"))));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        batch.into_iter().for_each(|(_, attempt)| attempt.end(false));
+        assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
     }
 
     #[tokio::test(start_paused = true)]

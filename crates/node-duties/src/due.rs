@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_accounts::{DueAction, Lifecycle, Operation, Request};
-use holdfast_keys::Keyring;
 use holdfast_machine::Mutation;
 use holdfast_markers::reached;
 use holdfast_markers::sizes::DUE_MAX;
@@ -19,6 +18,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, audit};
+use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::{self as write, Answer, proposal};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -154,7 +154,7 @@ async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> R
     let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
         duty.read(move |input| {
             let now = Stamp::in_era(input.state.stamp.era(), input.sure_time);
-            let request = |row| due_requests(&input.view, &input.shard.keys.ring, row, now, steps);
+            let request = |row| due_requests(&input.shard, &input.view, row, now, steps);
             rows.iter().map(request).collect::<Result<Vec<_>, _>>()
         })
     });
@@ -229,14 +229,15 @@ fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -
 
 /// The requests for a due change, at most `steps`. Empty: its realm or its items are gone.
 fn due_requests(
+    shard: &Shard,
     view: &Arc<dyn View>,
-    ring: &Keyring,
     row: &DueRow,
     now: Stamp,
     steps: usize,
 ) -> Result<Vec<Request>, EngineError> {
-    let realm = schema::realm::read(&**view, row.realm)?.map(|realm| realm.value);
-    let Some(realm) = realm.filter(|realm| realm.deletion.is_none_or(|deletion| !deletion.purged)) else {
+    let realm = shard.realms.read(view, row.realm)?;
+    let realm = realm.as_ref().map(|realm| &realm.value);
+    let Some(realm) = realm.filter(|realm| !realms::is_purged(realm)) else {
         return Ok(Vec::new());
     };
     let (deadline, account) = (row.key.deadline, &row.key.subject);
@@ -251,14 +252,14 @@ fn due_requests(
             "the time to undo the merge is over",
         ),
         DueAction::TidyItems => {
-            match schema::item::tidy_step(&**view, ring, &realm, account, now.millis())? {
+            match schema::item::tidy_step(&**view, &shard.keys.ring, realm, account, now.millis())? {
                 Some(step) => (Operation::Tidy(step), ""),
                 None => return Ok(Vec::new()),
             }
         }
         DueAction::ExpireItems => {
             let request = |step| tidying::request(row.realm, account, Operation::Expire(step), "");
-            return Ok(schema::expiry::steps(&**view, &realm, now, steps)?
+            return Ok(schema::expiry::steps(&**view, realm, now, steps)?
                 .into_iter()
                 .map(request)
                 .collect());

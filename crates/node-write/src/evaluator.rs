@@ -207,9 +207,9 @@ impl Evaluator {
             .shard
             .rows(view, realm)
             .for_a_plan(&self.state, self.doubt.unconfirmed_ms);
-        match item_of_realm(request, rows.realm()) {
-            Some(_) => rows.without_account(&request.account),
-            None => rows,
+        match request.operation.transaction().is_some_and(|one| one.by_key) {
+            true => rows.without_account(&request.account),
+            false => rows,
         }
     }
 

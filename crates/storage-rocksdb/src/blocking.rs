@@ -21,6 +21,11 @@ const READS_MAX: usize = 256;
 /// that the operating system has cached.
 const THREAD_WORTH: Duration = Duration::from_micros(500);
 
+/// Whether this thread may wait for a file, because it runs no tasks. Those for bulk work do not.
+pub(crate) fn may_wait() -> bool {
+    Handle::try_current().is_err()
+}
+
 /// Runs a function that may block, after handing this thread's other tasks to another thread.
 pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());

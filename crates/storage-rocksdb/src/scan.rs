@@ -1,7 +1,8 @@
 //! Scans that do not hold up other tasks.
 //!
 //! A scan reads from memory until it needs a file. From there on it reads more and more rows at a
-//! time, after the thread has handed its other tasks to another one.
+//! time, after the thread has handed its other tasks to another one. A thread without tasks just
+//! reads.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
-use crate::blocking::beside_other_tasks;
+use crate::blocking::{beside_other_tasks, may_wait};
 use crate::database::Core;
 use crate::families::{Db, Handle};
 
@@ -101,7 +102,7 @@ impl<'v> Scan<'v> {
         if !self.fills_cache {
             options.set_readahead_size(READAHEAD_BYTES);
         }
-        if self.stride == 0 {
+        if self.stride == 0 && !may_wait() {
             options.set_read_tier(ReadTier::BlockCache);
         }
         if let Some(lower) = &self.lower {

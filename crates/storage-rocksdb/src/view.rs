@@ -3,8 +3,8 @@
 //! A snapshot borrows its database, but a view must not borrow its engine. `self_cell` stores both
 //! together, so the database stays open until the last view is dropped.
 //!
-//! Every read first looks in memory. Only if it needs a file does it involve another thread
-//! ([`crate::blocking`]).
+//! A thread with other tasks first looks in memory. Only if it needs a file does it involve another
+//! thread ([`crate::blocking`]). Other threads read at once, so that they search only once.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use holdfast_types::Family;
 use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
-use crate::blocking::beside_other_tasks;
+use crate::blocking::{beside_other_tasks, may_wait};
 use crate::database::Core;
 use crate::families::{Db, Families};
 use crate::scan::Scan;
@@ -117,6 +117,7 @@ impl RocksView {
 
     /// Reads a row, and blocks the thread if that takes a file.
     fn read_waiting(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.core().failure_state.check()?;
         let found = self.read(family, key, &self.frozen().options);
         found.map_err(|error| self.core().failure_state.stop_rocks("reading a row", &error))
     }
@@ -129,6 +130,9 @@ const MANY_ROWS: usize = 64;
 #[async_trait]
 impl View for RocksView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if may_wait() {
+            return self.read_waiting(family, key);
+        }
         match self.get_at_once(family, key)? {
             AtOnce::Known(value) => Ok(value),
             AtOnce::NeedsFile => beside_other_tasks(|| self.read_waiting(family, key)),

@@ -318,6 +318,12 @@ pub trait View: Send + Sync {
         self.get(family, key).map(AtOnce::Known)
     }
 
+    /// Like [`get_at_once`](Self::get_at_once), for a reader that will [fetch](Self::fetch) other
+    /// rows anyway. The view may then skip a search that would probably fail.
+    fn get_if_at_hand(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        self.get_at_once(family, key)
+    }
+
     /// The values of rows that need files, in the order of the rows. The reads are in flight
     /// together, and the calling thread is free until they end.
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {

@@ -209,7 +209,12 @@ impl View for Guessing {
             version: None,
             is_guess: true,
         };
-        if let AtOnce::Known(value) = self.view.get_at_once(family, key)? {
+        // A search of the engine's memory that fails costs almost as much as the read that follows.
+        let found = match rows.iter().any(|read| read.is_guess) {
+            true => self.view.get_if_at_hand(family, key)?,
+            false => self.view.get_at_once(family, key)?,
+        };
+        if let AtOnce::Known(value) = found {
             read.learn(&*self.view, value);
         }
         let value = read.value.clone();

@@ -36,6 +36,7 @@ class _Node:
     is_in_zone: bool = False
     # The fastest of the last answers counts, because some reads are slow on any node.
     took: deque[float] = field(default_factory=lambda: deque(maxlen=4))
+    timed: float = -math.inf
     waiting: int = 0
     silent_since: float = 0
     rests_until: float = -math.inf
@@ -117,7 +118,10 @@ class Nearby:
             # A node that has just failed rests, and a quick failure is no quick answer.
             if node.rests_until <= (now := time.monotonic()):
                 node.silent_since = now
-                node.took.append(now - began)
+                # Calls that were under way together count once, or one slow batch would decide.
+                if began >= node.timed:
+                    node.timed = now
+                    node.took.append(now - began)
         finally:
             node.waiting -= 1
 

@@ -243,6 +243,11 @@ impl View for HotView {
         Ok(found)
     }
 
+    fn get_if_at_hand(&self, family: Family, key: &[u8]) -> Result<AtOnce, EngineError> {
+        let kept = self.kept(family, key);
+        Ok(kept.map_or(AtOnce::NeedsFile, |hot| AtOnce::Known(hot.value)))
+    }
+
     async fn fetch(&self, rows: &[(Family, Bytes)]) -> Result<Vec<Option<Bytes>>, EngineError> {
         let values = self.view.fetch(rows).await?;
         for ((family, key), value) in rows.iter().zip(&values) {

@@ -175,7 +175,11 @@ final class Nearby {
           node.rest();
         } else if (!ended) {
           node.silentSinceNs = System.nanoTime();
-          node.tookNs.addLast(node.silentSinceNs - beganNs);
+          // Calls that were under way together count once, or one slow batch would decide.
+          if (beganNs - node.timedNs >= 0) {
+            node.timedNs = node.silentSinceNs;
+            node.tookNs.addLast(node.timedNs - beganNs);
+          }
           if (node.tookNs.size() > ANSWERS_KEPT) {
             node.tookNs.removeFirst();
           }
@@ -192,6 +196,7 @@ final class Nearby {
     boolean inZone;
     int waiting;
     long silentSinceNs;
+    long timedNs = System.nanoTime();
     long restsUntilNs = System.nanoTime();
 
     Node(String address) {
