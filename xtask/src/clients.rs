@@ -157,6 +157,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             "TimeCodesTest",
             "KeycloakIT#aPersonRegistersAndChangesThePassword",
             "LoginsTest",
+            "ReadmeTest",
             "ReleasedSessionsTest",
             "StarterTest",
             "WaysTest",

@@ -5,8 +5,10 @@ use std::fs;
 
 use crate::{Failure, commands, metrics, openapi, settings, workspace};
 
-/// The folder in which every page is generated.
+/// The folder of the generated pages. It also has pages that are written by hand.
 const REFERENCE: &str = "docs/reference";
+/// How every generated page begins.
+const MARK: &str = "<!-- Made by `cargo xtask pages`";
 
 /// Each generated file with its text.
 fn generated() -> Result<Vec<(String, String)>, Failure> {
@@ -30,7 +32,8 @@ fn generated() -> Result<Vec<(String, String)>, Failure> {
 /// The pages of the reference that are no longer generated, such as that of a renamed service.
 fn left_over(pages: &[(String, String)]) -> Result<Vec<String>, Failure> {
     let mut found = workspace::files(&format!("{REFERENCE}/*.md"))?;
-    found.retain(|file| pages.iter().all(|(path, _)| path != file) && workspace::root().join(file).exists());
+    let is_generated = |file: &str| workspace::read(file).is_ok_and(|text| text.starts_with(MARK));
+    found.retain(|file| pages.iter().all(|(path, _)| path != file) && is_generated(file));
     Ok(found)
 }
 

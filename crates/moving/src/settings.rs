@@ -15,7 +15,7 @@ const ACCEPTABLE: &str = "activity create_time display_name labels locale time_z
     identifiers.create_time identifiers.login_enabled identifiers.secondary identifiers.spelling \
     identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time";
 
-/// `docs/moving.md` describes the fields.
+/// `docs/reference/moves.md` describes the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Settings {

@@ -17,7 +17,7 @@ pub(super) struct LeftOut {
     file: Option<BufWriter<File>>,
 }
 
-/// A line of the file. `docs/backups.md` describes it.
+/// A line of the file. `docs/reference/restores.md` describes it.
 #[derive(Serialize)]
 struct Line<'f> {
     change: Change,
