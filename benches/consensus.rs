@@ -64,7 +64,7 @@ fn put(number: u64) -> EncodedCommand {
         body: Bytes::from_static(&[7; 1024]),
     };
     EncodedCommand(command::encode(&Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(1),
         body: Body::Mutate(Mutation {

@@ -108,7 +108,7 @@ impl Shard {
 
 fn encoded(mutation: Mutation) -> Bytes {
     command::encode(&Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: NOW,
         body: Body::Mutate(mutation),

@@ -181,6 +181,13 @@ impl Samples {
         Ok(())
     }
 
+    /// The newest value of a figure in a row of this part and round.
+    pub(crate) fn last(&self, at: (&str, u32), store: &str, row: &str, figure: Figure) -> Option<f64> {
+        let wanted = (at, store, row, figure);
+        let is_wanted = |one: &&Sample| ((&*one.part, one.round), one.store, &*one.row, one.figure) == wanted;
+        self.all.iter().rfind(is_wanted).map(|sample| sample.value)
+    }
+
     pub(crate) fn all(&self) -> &[Sample] {
         &self.all
     }

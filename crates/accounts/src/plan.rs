@@ -31,7 +31,7 @@ impl Context<'_> {
 
     /// The mark for a lifetime that begins now, if this time may have to be corrected.
     pub(crate) fn doubted_stamp(&self) -> Option<Stamp> {
-        (self.doubt.unconfirmed_ms > 0).then(|| Stamp::in_era(self.doubt.era, self.now))
+        (self.doubt.unconfirmed_ms > 0).then(|| self.doubt.era.at(self.now))
     }
 }
 

@@ -7,7 +7,7 @@
 use holdfast_consensus::{Moment, archived_command};
 use holdfast_machine::Command;
 use holdfast_storage::schema::clock::corrections_after;
-use holdfast_types::{Corrections, Millis, Stamp};
+use holdfast_types::{Corrections, Era, Millis};
 
 use crate::time::time_text;
 use crate::{BackupError, Keys, LogArchive, LogFile};
@@ -21,7 +21,7 @@ pub struct ArchivedCorrections {
     /// All corrections until the last of these, including those before the archive.
     pub corrections: Corrections,
     /// The first log index of each era that begins in the archive.
-    eras: Vec<(u8, u64)>,
+    eras: Vec<(Era, u64)>,
 }
 
 impl LogArchive {
@@ -65,10 +65,10 @@ impl LogArchive {
         else {
             return Ok(Moment::Time(time));
         };
-        let is_later = |era, shown| corrections.time_of(Stamp::in_era(era, shown)) > time;
+        let is_later = |era: Era, shown| corrections.time_of(era.at(shown)) > time;
         let era_at = |index| {
             let begun = eras.iter().rfind(|(_, start)| *start <= index);
-            begun.map_or(second_era - 1, |(era, _)| *era)
+            begun.map_or(second_era.previous(), |(era, _)| *era)
         };
         let mut too_late = None;
         for file in files.iter().filter(|file| is_later(era_at(file.last), file.time)) {

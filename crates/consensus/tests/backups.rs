@@ -206,7 +206,7 @@ async fn propose_at(cluster: &Cluster, wall_ms: u64, body: Body) -> (u64, State)
     let command = Command {
         epoch: ShardEpoch(1),
         wall: Millis(wall_ms),
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         body,
     };
     let command = EncodedCommand(command::encode(&command));

@@ -138,7 +138,7 @@ impl Node {
             ..Mutation::default()
         });
         let command = EncodedCommand(command::encode(&Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body,

@@ -108,7 +108,7 @@ fn sequenced(state: &State, joined: Member) -> EncodedCommand {
     let record = value(&member::encode(joined));
     add_row(&mut rows, Family::Meta, &member::key(5), Some(&record));
     EncodedCommand(command::encode(&Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: state.epoch,
         wall: Millis(1_000),
         body: Body::Sequenced(Sequenced {

@@ -70,7 +70,7 @@ fn put(n: u64) -> EncodedCommand {
         ..Mutation::default()
     });
     EncodedCommand(command::encode(&Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(1),
         body,

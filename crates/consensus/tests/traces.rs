@@ -102,7 +102,7 @@ async fn follow_requests(log: &Log) {
         items: Vec::new(),
     };
     let change = Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(1_000),
         body: Body::Mutate(Mutation {

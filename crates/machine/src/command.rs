@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 pub use holdfast_types::Expect;
-use holdfast_types::{Bucket, Content, Family, Feature, Millis, RowKind, ShardEpoch, Stamp};
+use holdfast_types::{Bucket, Content, Era, Family, Feature, Millis, RowKind, ShardEpoch, Stamp};
 
 use crate::{Sequenced, envelope};
 
@@ -18,7 +18,7 @@ pub struct Command {
     pub wall: Millis,
     /// The era of the log clock as the proposer saw it. If the log clock has been set back since,
     /// `wall` is ignored.
-    pub era: u8,
+    pub era: Era,
     /// What to do.
     pub body: Body,
 }
@@ -28,7 +28,7 @@ impl Command {
     pub fn stamp_after(&self, last: Stamp) -> Stamp {
         match self.body {
             _ if self.era != last.era() => last.next(Millis(0)),
-            Body::SetClock { era, .. } if era > self.era => Stamp::in_era(era, self.wall),
+            Body::SetClock { era, .. } if era > self.era => era.at(self.wall),
             _ => last.next(self.wall),
         }
     }
@@ -66,7 +66,7 @@ pub enum Body {
     /// Sets the log clock to the command's time, in a later era.
     SetClock {
         /// The new era.
-        era: u8,
+        era: Era,
         /// The floor of request ids is lowered to this time, if it is later.
         request_floor: Millis,
         /// Writes the row that records the correction. It has no guards.

@@ -68,7 +68,7 @@ impl Replica {
         self.index += 1;
         let (state, tables) = (self.state.clone(), self.tables.clone());
         let command = Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch,
             wall: Millis(wall),
             body,
@@ -406,7 +406,7 @@ fn an_unknown_feature_level_stops_the_node() {
         level: FEATURE_LEVEL + 1,
     };
     let command = Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(1),
         body,
@@ -425,7 +425,7 @@ fn a_damaged_row_stops_the_node() {
         vec![],
     );
     let command = Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(1),
         body,
@@ -505,7 +505,7 @@ fn a_sequenced_command_needs_the_one_before() {
         let mut replies = Vec::new();
         for (index, body) in (1..).zip(commands) {
             let command = Command {
-                era: 0,
+                era: holdfast_types::Era::FIRST,
                 epoch: state.epoch,
                 wall: Millis(1),
                 body: (*body).clone(),
@@ -554,7 +554,7 @@ fn checked(found: Expect, last: &str) -> Command {
         ..Sequenced::default()
     };
     Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(7),
         body: Body::Sequenced(sequenced),

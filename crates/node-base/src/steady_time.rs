@@ -132,7 +132,7 @@ impl SteadyTime {
             anchor.stepped_ms = anchor.stepped_ms.saturating_sub(elapsed_ms / SLEW);
             anchor.apart_since.get_or_insert((Instant::now(), log));
         }
-        anchor.stamp = Stamp::in_era(log.era(), reading.time);
+        anchor.stamp = log.era().at(reading.time);
         // Parts of a millisecond stay for the next time.
         anchor.at += Duration::from_millis(elapsed_ms);
         *known = (log != Stamp(0)).then_some(anchor);

@@ -348,7 +348,7 @@ impl Waiting {
         };
         for part in parts {
             // Each part needs a time of its own, but none from before the clock was set back.
-            let (now, next) = (calls.shard.wall(), self.last.plus(1));
+            let (now, next) = (calls.shard.steady_now(), self.last.plus(1));
             self.last = if next > now.plus(STEP_MS_MAX) {
                 now
             } else {

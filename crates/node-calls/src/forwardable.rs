@@ -3,7 +3,7 @@
 //! A public request is forwardable if the `route` of its method says so, and the method's other
 //! options say the rest. A *step* is a request that a node sends on behalf of a stream or of
 //! itself. Steps are listed here. `forward` in `holdfast-node-services` carries both out, and does
-//! not compile until each has its implementation of `Mutation` or `Read`.
+//! not compile until each has its implementation of `OnLeader` or `Read`.
 
 use bytes::Bytes;
 use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc, realm_of};

@@ -31,7 +31,7 @@ pub type Prepared = Result<(RealmId, Request), Failure>;
 /// crate of the handlers.
 pub fn carry_out<'a>(
     calls: &'a Calls,
-    mutation: mutations::Mutation,
+    mutation: mutations::WriteRequest,
     call: &'a Call,
     permit: Option<Arc<Permit>>,
 ) -> BoxFuture<'a, Result<Changed, Failure>> {
@@ -69,12 +69,12 @@ fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Change
 /// The requests for many mutations, for [`carry_out_all`].
 pub async fn requests_of(
     writer: &Writer,
-    mutations: Vec<Result<mutations::Mutation, Rejection>>,
+    mutations: Vec<Result<mutations::WriteRequest, Rejection>>,
     call: &Call,
 ) -> Result<Vec<Prepared>, Failure> {
     proposal::leading(&writer.shard)?;
     let mutations = mutations.into_iter();
-    let prepare = |mutation: Result<mutations::Mutation, Rejection>| async move {
+    let prepare = |mutation: Result<mutations::WriteRequest, Rejection>| async move {
         let mutation = mutation?;
         let realm = admit(writer, &mutation, call).await?;
         request_of(mutation, &realm.value, call)
@@ -126,7 +126,7 @@ pub fn carry_out_all<'a>(
 /// collections. Returns the realm.
 async fn admit(
     writer: &Writer,
-    mutation: &mutations::Mutation,
+    mutation: &mutations::WriteRequest,
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, mutation, call).await?;
@@ -144,7 +144,7 @@ async fn admit(
 }
 
 /// The request for a mutation, and the name of its realm.
-fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> Prepared {
+fn request_of(mutation: mutations::WriteRequest, realm: &Realm, call: &Call) -> Prepared {
     let name = mutation.realm.clone();
     let mut request = mutation.into_request(realm, call.caller.clone());
     call.complete(&mut request.actor);
@@ -159,7 +159,7 @@ fn request_of(mutation: mutations::Mutation, realm: &Realm, call: &Call) -> Prep
 /// The realm of a mutation, on the leader.
 async fn realm_of(
     shard: &Shard,
-    mutation: &mutations::Mutation,
+    mutation: &mutations::WriteRequest,
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let find = || match mutation.operation.erases() {

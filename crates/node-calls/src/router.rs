@@ -47,7 +47,7 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 ///
 /// `Layer` is the state of the layer that carries it out. Requests are types of `holdfast-api`, so
 /// Rust lets another crate implement this trait only if it names a type of its own.
-pub trait Mutation<Layer>: Forwardable {
+pub trait OnLeader<Layer>: Forwardable {
     /// Whether the next leader continues what this one has begun, if the request is sent again.
     const CONTINUES: bool = Self::REPEATABLE;
 
@@ -100,7 +100,7 @@ trait Routed: Send {
 
 struct Typed<'m, Layer, M: Forwardable>(Exchange<'m, M>, PhantomData<fn(Layer)>);
 
-impl<Layer, M: Mutation<Layer>> Routed for Typed<'_, Layer, M> {
+impl<Layer, M: OnLeader<Layer>> Routed for Typed<'_, Layer, M> {
     fn feature(&self) -> Option<Feature> {
         self.0.request.feature()
     }
@@ -123,7 +123,7 @@ impl<Layer, M: Mutation<Layer>> Routed for Typed<'_, Layer, M> {
 }
 
 /// Has the leader carry out a mutation.
-pub async fn route<Layer, M: Mutation<Layer>>(
+pub async fn route<Layer, M: OnLeader<Layer>>(
     calls: &Calls,
     message: &M,
     call: &Call,

@@ -250,7 +250,7 @@ pub fn record(backups: &Backups) {
     let (index, state) = backups.shard.group.applied();
     backups.archive.note_digest(index, state.digest);
     let until = backups.archived_until();
-    let age_ms = until.map(|until| backups.shard.wall().0.saturating_sub(until.0));
+    let age_ms = until.map(|until| backups.shard.steady_now().0.saturating_sub(until.0));
     let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
         Duration::from_millis(age_ms).as_secs_f64()
     });
@@ -267,7 +267,7 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
         .max(Some(backups.node.started_wall))
         .unwrap_or_default();
     let mut found = Vec::new();
-    if since.plus(limit_ms) < backups.shard.wall() {
+    if since.plus(limit_ms) < backups.shard.steady_now() {
         let until = state.archived_until().map(time_text);
         let until = until.map_or("nothing of the log is archived".into(), |until| {
             format!("the log is archived only until {until}")

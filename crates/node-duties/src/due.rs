@@ -153,7 +153,7 @@ async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> R
     let turn = duty.turn().await;
     let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
         duty.read(move |input| {
-            let now = Stamp::in_era(input.state.stamp.era(), input.sure_time);
+            let now = input.state.stamp.era().at(input.sure_time);
             let request = |row| due_requests(&input.shard, &input.view, row, now, steps);
             rows.iter().map(request).collect::<Result<Vec<_>, _>>()
         })

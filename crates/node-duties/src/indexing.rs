@@ -12,7 +12,7 @@ use holdfast_node_write::proposal;
 use holdfast_storage::schema::sweep;
 use holdfast_types::{AccountId, Realm, RealmNumber};
 
-use super::runner::{Duty, Step};
+use super::runner::{Duty, ScanStep};
 use super::{all_realms, ratio_before};
 
 /// Number of steps in progress, if the budget allows it.
@@ -44,7 +44,7 @@ async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
         while visits.try_next().await?.is_some() {
             done.fetch_add(1, Ordering::Relaxed);
         }
-        if !duty.take(Step::write(round.end), term).await? {
+        if !duty.take(ScanStep::write(round.end), term).await? {
             break;
         }
     }
@@ -82,9 +82,9 @@ async fn visit(
         };
         Ok(sweep::step(&*input.view, &realm, next)?.map(|step| {
             *visited += step.visited;
-            Step {
+            ScanStep {
                 ratio: is_first().then(|| ratio_before(&realm.value, &next[0])),
-                ..Step::write(step.mutation)
+                ..ScanStep::write(step.mutation)
             }
         }))
     });

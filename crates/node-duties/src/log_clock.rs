@@ -134,7 +134,7 @@ impl<'s> Situation<'s> {
         unconfirmed_ms > 0
             && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.lead_ms())
             && self.shard.agreed_clock().is_some()
-            && self.log.era() < Stamp::ERA_MAX
+            && self.log.era().next().is_some()
             && !planted!("clock-never-returns")
     }
 
@@ -145,7 +145,7 @@ impl<'s> Situation<'s> {
         let record = &mut self.record.value;
         let waits_for_operator = record.unconfirmed_ms > 0 && record.confirm_time_ms == 0;
         if record.unconfirmed_ms == 0 {
-            record.since_stamp = Stamp::in_era(self.log.era(), wall).0;
+            record.since_stamp = self.log.era().at(wall).0;
         }
         record.unconfirmed_ms += leap_ms;
         record.confirm_time_ms = match may_be_outage && !waits_for_operator {
@@ -175,18 +175,17 @@ impl<'s> Situation<'s> {
     async fn set_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
         reached!("clock.set-back");
         let (era, wall, by_ms) = (self.log.era(), self.wall(), self.steady.lead_ms());
-        if era == Stamp::ERA_MAX {
-            let why = format!("the cluster's time has been set back {era} times, which is the limit");
+        let Some(next) = era.next().map(|next| next.at(wall)) else {
+            let times = era.number();
+            let why = format!("the cluster's time has been set back {times} times, which is the limit");
             return Err(Failure::new(Reason::LimitExceeded, why));
-        }
+        };
         let mut record = self.record.clone();
         let from = match record.value.unconfirmed_ms {
             0 => self.shard.node.steady_time.apart_since(self.log).1,
             // A restore may have begun an era since.
-            _ => Stamp(record.value.since_stamp)
-                .max(Stamp::in_era(era, Stamp(record.value.since_stamp).millis())),
+            _ => Stamp(record.value.since_stamp).max(era.at(Stamp(record.value.since_stamp).millis())),
         };
-        let next = Stamp::in_era(era + 1, wall);
         // The rest of the leap may be an outage, or a smaller error.
         match record.value.unconfirmed_ms.saturating_sub(by_ms) {
             rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
@@ -209,7 +208,7 @@ impl<'s> Situation<'s> {
             proposal::leading_at_any_time(self.shard)?,
             Deadline::after(PROPOSAL_TIMEOUT),
         );
-        let time = Stamp::in_era(self.log.era(), time);
+        let time = self.log.era().at(time);
         let outcome = proposal_outcome(proposal::propose_at(self.shard, body, time, term, deadline).await)?;
         self.shard.advance_time();
         match outcome {

@@ -10,7 +10,7 @@ use holdfast_types::{Deletion, Realm};
 use holdfast_wire::status::Reason;
 
 use super::all_realms;
-use super::runner::{Duty, Step};
+use super::runner::{Duty, ScanStep};
 
 /// Purges the realms that are due. One that fails does not hold up the others.
 pub async fn purge_due(duty: &Duty) -> Result<(), Failure> {
@@ -36,7 +36,7 @@ async fn purge(duty: &Duty, realm: &Versioned<Realm>, deletion: Deletion) -> Res
             return Err(Failure::new(Reason::RealmDeleted, why));
         }
         let begin = shard.look(|view| realm_purge::begin(view, realm, deletion))?;
-        if !duty.take(Step::write(begin), term).await? {
+        if !duty.take(ScanStep::write(begin), term).await? {
             return Ok(());
         }
     }
@@ -44,9 +44,9 @@ async fn purge(duty: &Duty, realm: &Versioned<Realm>, deletion: Deletion) -> Res
         let step = realm_purge::step(&*input.view, number, progress)?;
         // Search indexes come first, and their size is not known. The status then counts steps.
         let ratio = Some(progress.ratio()).filter(|ratio| *ratio > 0.0);
-        Ok(step.map(|step| Step {
+        Ok(step.map(|step| ScanStep {
             ratio,
-            ..Step::write(step)
+            ..ScanStep::write(step)
         }))
     })
     .await?;

@@ -10,7 +10,7 @@ use holdfast_storage::schema::change::ChangeLog;
 use holdfast_types::{AuditKind, Millis};
 
 use super::propose;
-use super::runner::{Duty, Step};
+use super::runner::{Duty, ScanStep};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -36,7 +36,7 @@ pub async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
             let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_MAX)?;
             *is_done = writes.len() < AUDIT_ROWS_MAX;
             Ok((!writes.is_empty()).then(|| {
-                Step::write(Mutation {
+                ScanStep::write(Mutation {
                     writes,
                     ..Mutation::default()
                 })
@@ -66,7 +66,7 @@ pub async fn trim(duty: &Duty) -> Result<(), Failure> {
     }
     duty.scan((), |input, ()| {
         let before = input.sure_time.minus(IMPORT_REST_MS);
-        Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(Step::write))
+        Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(ScanStep::write))
     })
     .await
 }

@@ -1,7 +1,7 @@
 //! Runs all duties: owns leadership, threads, pauses, repetition and errors.
 //!
 //! A duty is a *round* that is repeated after a pause. A round that visits many rows gives
-//! [`Duty::scan`] one function, from a view and a position to the next [`Step`]. The runner
+//! [`Duty::scan`] one function, from a view and a position to the next [`ScanStep`]. The runner
 //! computes it within the budget for bulk work, proposes it, and makes it again if a guard has
 //! failed. Each step and each error goes into the duty's `report`.
 
@@ -120,7 +120,7 @@ pub struct Input {
 
 /// What a step does. It may do nothing but move the position.
 #[derive(Default)]
-pub(crate) struct Step {
+pub(crate) struct ScanStep {
     pub(crate) mutation: Mutation,
     /// They are carried out once the mutation has taken effect.
     pub(crate) requests: Vec<Request>,
@@ -130,16 +130,16 @@ pub(crate) struct Step {
     pub(crate) ratio: Option<f64>,
 }
 
-impl Step {
+impl ScanStep {
     pub(crate) fn write(mutation: Mutation) -> Self {
-        Step {
+        ScanStep {
             mutation,
-            ..Step::default()
+            ..ScanStep::default()
         }
     }
 
     pub(crate) fn reaching(self, ratio: f64) -> Self {
-        Step {
+        ScanStep {
             ratio: Some(ratio),
             ..self
         }
@@ -241,7 +241,7 @@ impl Duty {
     pub(crate) async fn scan<P: Clone + Send + 'static>(
         &self,
         mut position: P,
-        next: impl Fn(&Input, &mut P) -> Result<Option<Step>, EngineError> + Clone + Send + 'static,
+        next: impl Fn(&Input, &mut P) -> Result<Option<ScanStep>, EngineError> + Clone + Send + 'static,
     ) -> Result<P, Failure> {
         let (term, mut repeats) = (proposal::leading(&self.shard)?, 0);
         while repeats < REPEATS_MAX {
@@ -268,7 +268,7 @@ impl Duty {
     }
 
     /// Carries out a step. Returns whether its guards held.
-    pub(crate) async fn take(&self, step: Step, term: u64) -> Result<bool, Failure> {
+    pub(crate) async fn take(&self, step: ScanStep, term: u64) -> Result<bool, Failure> {
         if !step.mutation.writes.is_empty() && !self.writer.mutate(step.mutation, term).await? {
             return Ok(false);
         }

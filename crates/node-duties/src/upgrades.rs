@@ -10,7 +10,7 @@ use holdfast_storage::schema::{self, passkey_sweep, usage};
 use holdfast_types::{AccountId, Feature, Payer, Usage};
 
 use super::ratio_before;
-use super::runner::{Duty, Step};
+use super::runner::{Duty, ScanStep};
 
 /// The accounts that one step counts.
 const COUNTED_MAX: usize = 256;
@@ -21,7 +21,7 @@ pub async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
         return Ok(());
     }
     duty.scan((), |input, ()| {
-        Ok(passkey_sweep::step(&*input.view, &input.shard.keys.ring)?.map(Step::write))
+        Ok(passkey_sweep::step(&*input.view, &input.shard.keys.ring)?.map(ScanStep::write))
     })
     .await
 }
@@ -52,7 +52,7 @@ pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
         }
         Ok(last
             .as_ref()
-            .map(|last| Step::default().reaching(ratio_before(&realm, last))))
+            .map(|last| ScanStep::default().reaching(ratio_before(&realm, last))))
     });
     // No item is older than the counts.
     let base = Usage {
@@ -61,6 +61,6 @@ pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
         ..counted.await?.1 - grown
     };
     reached!("realms.older-accounts-counted");
-    let end = Step::write(usage::set_base(DEFAULT, base));
+    let end = ScanStep::write(usage::set_base(DEFAULT, base));
     duty.take(end, proposal::leading(&duty.shard)?).await.map(drop)
 }

@@ -9,7 +9,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, THE_CLUSTER};
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::{Shard, reads};
 use holdfast_node_write::{Writer, feature_level};
 use holdfast_types::{Actor, Feature, FieldViolation, Location, NodeId, Rejection};
@@ -25,7 +25,7 @@ use crate::{joining, roster};
 macro_rules! membership_changes {
     ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
         $(
-            impl Mutation<Members> for v1::$request {
+            impl OnLeader<Members> for v1::$request {
                 const CONTINUES: bool = $continues;
 
                 async fn run(

@@ -55,7 +55,7 @@ pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
     if has_data(shard) || !config.is_founder() {
         return Ok(());
     }
-    if cannot_return(config) && config.cluster.found == Found::AtFirstStart {
+    if lacks_peers_to_rejoin(config) && config.cluster.found == Found::AtFirstStart {
         listen_for_members(shard).await?;
     }
     // A place may take long to answer, so `until_joined` asks it.
@@ -71,7 +71,7 @@ pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
 }
 
 /// Whether the node should return by itself after the loss of its disk, but knows no other node.
-fn cannot_return(config: &Config) -> bool {
+fn lacks_peers_to_rejoin(config: &Config) -> bool {
     config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.joins_others()
 }
 
@@ -282,7 +282,7 @@ fn risk(config: &Config, voters: usize) -> Option<String> {
     // A folder may be unmounted together with the disk, and then looks like a new one.
     let has_bucket = config.ledger_place().is_some_and(Place::is_bucket);
     let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.joins_others();
-    if cannot_return(config) && voters > 1 {
+    if lacks_peers_to_rejoin(config) && voters > 1 {
         let what = "with an empty disk, this node would not find its cluster. Under [cluster], replace initial_members \
                     by `join` with the peer addresses of the other voters, and restart the node";
         return Some(what.to_owned());

@@ -147,7 +147,7 @@ fn described(queue: &'static str) -> &'static str {
 
 fn record_backup(shard: &Shard) {
     let age = match backup::read(&*shard.group.view()) {
-        Ok(Some(backup)) => shard.wall().0.saturating_sub(backup.value.state_time.0) as f64 / 1_000.0,
+        Ok(Some(backup)) => shard.steady_now().0.saturating_sub(backup.value.state_time.0) as f64 / 1_000.0,
         Ok(None) => f64::INFINITY,
         Err(error) => return drop(shard.stop_on_unreadable_row(&error)),
     };

@@ -63,7 +63,7 @@ fn nearly(limit: u64) -> u64 {
 }
 
 fn age(input: &Input, time: Millis) -> Duration {
-    Duration::from_millis(input.shard.wall().0.saturating_sub(time.0))
+    Duration::from_millis(input.shard.steady_now().0.saturating_sub(time.0))
 }
 
 fn message(log: String, reach: Duration, retention_ms: u64, is_full: bool) -> v1::LogReach {

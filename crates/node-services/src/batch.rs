@@ -17,7 +17,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{carry_out_all, requests_of};
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::reading::TOGETHER;
@@ -125,7 +125,7 @@ fn too_large(bytes: usize) -> Problem {
         .fact("actual", bytes)
 }
 
-impl Mutation<Service> for v1::BatchChangeAccountsRequest {
+impl OnLeader<Service> for v1::BatchChangeAccountsRequest {
     async fn run(
         self,
         calls: &Calls,

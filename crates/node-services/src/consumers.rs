@@ -12,7 +12,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::purged::Known;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
@@ -42,7 +42,7 @@ fn to_message(id: String, consumer: Consumer) -> v1::Consumer {
     }
 }
 
-impl Mutation<Service> for v1::AcknowledgeChangesRequest {
+impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -167,7 +167,7 @@ impl Read for v1::ListConsumersRequest {
     }
 }
 
-impl Mutation<Service> for v1::DeleteConsumerRequest {
+impl OnLeader<Service> for v1::DeleteConsumerRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -9,7 +9,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::carry_out;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::Done;
@@ -74,7 +74,7 @@ impl Read for v1::GetLoginRecordRequest {
 /// log index.
 async fn changed(
     calls: &Calls,
-    mutation: mutations::Mutation,
+    mutation: mutations::WriteRequest,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(Done, RowView, u64), Failure> {
@@ -111,7 +111,7 @@ fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
 macro_rules! credential_mutations {
     ($($request:ident => $convert:path, $feature:expr;)*) => {
         $(
-            impl Mutation<Service> for v1::$request {
+            impl OnLeader<Service> for v1::$request {
                 fn feature(&self) -> Option<Feature> {
                     let feature: fn(&Self) -> Option<Feature> = $feature;
                     feature(self)
@@ -148,7 +148,7 @@ credential_mutations! {
         |new| (new.same_password || new.kept_session.is_some()).then_some(Feature::Sessions);
 }
 
-impl Mutation<Service> for v1::RevokeCredentialRequest {
+impl OnLeader<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
         let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
         self.kept_session.as_ref().map(|_| Feature::Sessions).or(of_etag)
@@ -168,7 +168,7 @@ impl Mutation<Service> for v1::RevokeCredentialRequest {
     }
 }
 
-impl Mutation<Service> for v1::RecordLoginRequest {
+impl OnLeader<Service> for v1::RecordLoginRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -181,7 +181,7 @@ impl Mutation<Service> for v1::RecordLoginRequest {
     }
 }
 
-impl Mutation<Service> for v1::CompleteLoginRequest {
+impl OnLeader<Service> for v1::CompleteLoginRequest {
     fn feature(&self) -> Option<Feature> {
         let has_stamp = self
             .session
@@ -217,7 +217,7 @@ impl Mutation<Service> for v1::CompleteLoginRequest {
 /// Records a login, and returns what became of its session, too.
 async fn logged_in(
     calls: &Calls,
-    login: mutations::Mutation,
+    login: mutations::WriteRequest,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(v1::RecordLoginResponse, ItemsDone), Failure> {

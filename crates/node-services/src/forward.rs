@@ -19,7 +19,7 @@ use holdfast_node_members::{
 };
 use holdfast_node_observe::{Observer, overview};
 use holdfast_node_transport::Presented;
-use holdfast_types::{Caller, NodeId, Stamp};
+use holdfast_types::{Caller, NodeId};
 use holdfast_wire::internal::forward_service_server::ForwardService;
 use holdfast_wire::internal::{
     CheckIdReply, CheckIdRequest, ForwardReply, ForwardRequest, JoinReply, JoinRequest, ObserveReply,
@@ -156,7 +156,7 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
             .map(|one| one.to_string())
             .unwrap_or_default(),
         steady_stamp: if steady.is_witnessed {
-            Stamp::in_era(log.era(), steady.time).0
+            log.era().at(steady.time).0
         } else {
             0
         },

@@ -13,7 +13,7 @@ use holdfast_node_base::admission::{Permit, Work};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::Forwardable;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_calls::{Calls, access, for_each_step};
 use holdfast_types::RealmId;
 use holdfast_wire::status::{Problem, Reason};
@@ -43,7 +43,7 @@ struct Handler {
 }
 
 impl Handler {
-    fn of_mutation<Layer, M: Mutation<Layer>>() -> Self {
+    fn of_mutation<Layer, M: OnLeader<Layer>>() -> Self {
         Handler {
             callers: M::CALLERS,
             work: M::WORK,

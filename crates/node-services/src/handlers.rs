@@ -1,11 +1,11 @@
-//! The handlers of the methods whose request is a [`Mutation`] or a [`Read`].
+//! The handlers of the methods whose request is [`OnLeader`] or a [`Read`].
 
 use std::sync::Arc;
 
 use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
 use holdfast_node_calls::access::shown::{Oversight, Shows};
-use holdfast_node_calls::router::{self, Mutation};
+use holdfast_node_calls::router::{self, OnLeader};
 use holdfast_types::Rejection;
 use tonic::Request;
 
@@ -32,7 +32,7 @@ pub(super) use handlers;
 
 impl Service {
     /// Runs a call that changes something: has the leader carry it out.
-    pub(super) fn mutate<Layer, M: Mutation<Layer> + Shows + Rpc, Checked: 'static>(
+    pub(super) fn mutate<Layer, M: OnLeader<Layer> + Shows + Rpc, Checked: 'static>(
         &self,
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,

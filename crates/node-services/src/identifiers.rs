@@ -8,7 +8,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::carry_out;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::EngineError;
@@ -48,7 +48,7 @@ impl Read for v1::CheckIdentifierRequest {
     }
 }
 
-impl Mutation<Service> for v1::ReleaseIdentifierRequest {
+impl OnLeader<Service> for v1::ReleaseIdentifierRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -63,7 +63,7 @@ impl Mutation<Service> for v1::ReleaseIdentifierRequest {
     }
 }
 
-impl Mutation<Service> for v1::RedeemVerificationCodeRequest {
+impl OnLeader<Service> for v1::RedeemVerificationCodeRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -89,7 +89,7 @@ fn seed_of(operation: &Operation) -> Option<Secret<RequestId>> {
     }
 }
 
-impl Mutation<Service> for v1::CreateVerificationCodeRequest {
+impl OnLeader<Service> for v1::CreateVerificationCodeRequest {
     async fn run(
         self,
         calls: &Calls,

@@ -10,7 +10,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{carry_out, carry_out_all, requests_of};
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::Done;
 use holdfast_types::{Feature, Item, RealmId};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -50,7 +50,7 @@ struct Asked {
 }
 
 impl Asked {
-    fn of(mutation: &mutations::Mutation) -> Self {
+    fn of(mutation: &mutations::WriteRequest) -> Self {
         let transaction = mutation.operation.transaction();
         Asked {
             mask: transaction
@@ -64,7 +64,7 @@ impl Asked {
 macro_rules! item_mutations {
     ($($request:ident => $convert:ident, $respond:expr $(, if $has_stamp:expr)?;)*) => {
         $(
-            impl Mutation<Service> for v1::$request {
+            impl OnLeader<Service> for v1::$request {
                 $(fn feature(&self) -> Option<Feature> {
                     let has_stamp: fn(&Self) -> bool = $has_stamp;
                     has_stamp(self).then_some(Feature::Sessions)
@@ -182,7 +182,7 @@ fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Byte
     response
 }
 
-impl Mutation<Service> for v1::BatchTransactRequest {
+impl OnLeader<Service> for v1::BatchTransactRequest {
     fn feature(&self) -> Option<Feature> {
         self.transactions
             .iter()

@@ -8,7 +8,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::carry_out;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_duties::tidying;
 use holdfast_node_write::Done;
 use holdfast_types::{AccountId, Feature, Secret};
@@ -41,7 +41,7 @@ impl Merge {
 }
 
 /// Reads a merge, and draws the random bytes for its purpose keys.
-fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::Mutation, Failure> {
+fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::WriteRequest, Failure> {
     let mut mutation = lifecycle::merge_accounts(request)?;
     if let Operation::Lifecycle(Lifecycle::MergeAccount { key_seed, .. }) = &mut mutation.operation {
         *key_seed = Some(Secret(holdfast_node_base::random::random()?));
@@ -52,7 +52,7 @@ fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::Mutati
 macro_rules! account_mutations {
     ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
         $(
-            impl Mutation<Service> for v1::$request {
+            impl OnLeader<Service> for v1::$request {
                 $(fn feature(&self) -> Option<Feature> {
                     (!self.$etag.is_empty()).then_some(Feature::Undo)
                 })?

@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_duties::privacy::{self, retaining};
 use holdfast_node_shard::reads::read_barrier;
 use holdfast_node_shard::rows::fresh_rows;
@@ -152,7 +152,7 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
     })
 }
 
-impl Mutation<Service> for v1::ForgetRequest {
+impl OnLeader<Service> for v1::ForgetRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -172,7 +172,7 @@ impl Mutation<Service> for v1::ForgetRequest {
     }
 }
 
-impl Mutation<Service> for v1::RotateKeysRequest {
+impl OnLeader<Service> for v1::RotateKeysRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -199,7 +199,7 @@ impl Mutation<Service> for v1::RotateKeysRequest {
     }
 }
 
-impl Mutation<Service> for v1::GiveUpSecretsRequest {
+impl OnLeader<Service> for v1::GiveUpSecretsRequest {
     async fn run(
         self,
         calls: &Calls,

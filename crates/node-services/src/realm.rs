@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
 use holdfast_node_shard::{Shard, realms, rules};
 use holdfast_node_write::change::{Basis, Decision};
@@ -81,7 +81,7 @@ pub(super) fn described(shard: &Shard, view: &dyn View, realm: &Realm) -> Result
     Ok(message)
 }
 
-impl Mutation<Service> for v1::UpdateRealmRequest {
+impl OnLeader<Service> for v1::UpdateRealmRequest {
     async fn run(
         self,
         calls: &Calls,

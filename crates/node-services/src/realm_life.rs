@@ -8,7 +8,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
 use holdfast_node_write::change::{Basis, Decision};
@@ -67,7 +67,7 @@ impl Read for v1::ListRealmsRequest {
 macro_rules! realm_mutations {
     ($($request:ident => $convert:ident, $decide:ident, $verb:literal;)*) => {
         $(
-            impl Mutation<Service> for v1::$request {
+            impl OnLeader<Service> for v1::$request {
                 async fn run(self, calls: &Calls, call: &Call, _: Option<Arc<Permit>>) -> Result<Self::Response, Failure> {
                     let (realm, index) = change(calls, call, realm_life::$convert(self)?, $decide, $verb).await?;
                     Ok(Self::Response {
@@ -185,7 +185,7 @@ fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Re
         let why = format!("legal holds forbid that this realm is deleted; accounts with a hold: {held}");
         return Err(Failure::new(Reason::LegalHold, why));
     }
-    let now = shard.wall();
+    let now = shard.steady_now();
     let deletion = Deletion {
         request_time: now,
         purge_time: now.plus(request.details),
@@ -198,7 +198,7 @@ fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> R
     let found = realms::even_if_deleted(shard, view, &request.realm)?;
     if let Some(mut deletion) = found.value.deletion {
         // The leader may not have noticed yet that the grace period is over.
-        deletion.purged |= deletion.purge_time <= shard.wall();
+        deletion.purged |= deletion.purge_time <= shard.steady_now();
         if !deletion.purged {
             return with_deletion(shard, &**view, &found, None);
         }

@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
@@ -24,7 +24,7 @@ use holdfast_wire::v1;
 use super::Service;
 use super::roles::{check_name_of_token, is_certified};
 
-impl Mutation<Service> for v1::RevokeCertificateRequest {
+impl OnLeader<Service> for v1::RevokeCertificateRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -50,7 +50,7 @@ impl Mutation<Service> for v1::RevokeCertificateRequest {
 }
 
 /// It takes no permit, because the caller to stop may hold all of them.
-impl Mutation<Service> for v1::StopCallerRequest {
+impl OnLeader<Service> for v1::StopCallerRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -84,7 +84,7 @@ async fn change_rules(
             .as_ref()
             .map(|found| found.value.clone())
             .unwrap_or_default();
-        Ok(match edit(&mut rules, calls.shard.wall())? {
+        Ok(match edit(&mut rules, calls.shard.steady_now())? {
             true => Decision::write(schema::access::change(found.as_deref(), &rules), rules),
             false => Decision::keep(rules),
         })

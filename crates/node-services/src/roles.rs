@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
@@ -98,7 +98,7 @@ pub(super) fn is_certified(node: &Node, caller: &Caller) -> bool {
     transport::knows_callers(node.tls.as_ref()) && is_verified_name(caller.as_str())
 }
 
-impl Mutation<Service> for v1::UpdateAccessRequest {
+impl OnLeader<Service> for v1::UpdateAccessRequest {
     async fn run(
         self,
         calls: &Calls,

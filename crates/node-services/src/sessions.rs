@@ -7,7 +7,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::carry_out;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_write::change::{Basis, Decision};
 use holdfast_storage::schema;
@@ -18,7 +18,7 @@ use holdfast_wire::v1;
 
 use super::Service;
 
-impl Mutation<Service> for v1::EndSessionsRequest {
+impl OnLeader<Service> for v1::EndSessionsRequest {
     fn feature(&self) -> Option<Feature> {
         Some(Feature::Sessions)
     }
@@ -37,7 +37,7 @@ impl Mutation<Service> for v1::EndSessionsRequest {
     }
 }
 
-impl Mutation<Service> for v1::EndRealmSessionsRequest {
+impl OnLeader<Service> for v1::EndRealmSessionsRequest {
     fn feature(&self) -> Option<Feature> {
         Some(Feature::Sessions)
     }

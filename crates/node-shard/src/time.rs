@@ -23,7 +23,7 @@ impl Shard {
     }
 
     /// The time for evaluating and stamping, and for the ages of what was stamped.
-    pub fn wall(&self) -> Millis {
+    pub fn steady_now(&self) -> Millis {
         self.time().time
     }
 
@@ -44,7 +44,7 @@ impl Shard {
         let (wall, log) = (self.agreed_clock(), self.group.state().stamp);
         // A restore confirms the time. It founds a cluster, however old the state is.
         if let Some(founding) = self.group.founding().filter(|one| Some(one.time) <= wall) {
-            let founded = Stamp::in_era(log.era(), founding.time);
+            let founded = log.era().at(founding.time);
             self.node.steady_time.learn(founded, false, log);
         }
         self.node.steady_time.advance(wall, log);

@@ -78,7 +78,7 @@ pub async fn propose_entry(
     deadline: Deadline,
 ) -> Result<Committed, ProposeError> {
     let log = shard.group.state().stamp;
-    let time = Stamp::in_era(log.era(), shard.time_after(log).time);
+    let time = log.era().at(shard.time_after(log).time);
     propose_at(shard, body, time, term, deadline).await
 }
 

@@ -460,7 +460,7 @@ async fn a_stream_whose_next_changes_are_deleted_is_refused() {
     let log = ChangeLog::open(&*view, ShardId(0), applied).unwrap();
     let newest = log.last_before(applied + 1).unwrap().unwrap();
     let trim = Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: group.state().epoch,
         wall: TestClock.now(),
         body: Body::TrimChanges { index: newest.index },

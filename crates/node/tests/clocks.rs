@@ -153,7 +153,7 @@ async fn a_leap_of_running_clocks_changes_nothing() {
         assert!(world.has("old").await && !world.is_bob_purged().await);
         world.retry().await;
     }
-    assert_eq!(world.cluster.nodes[&1].group().state().stamp.era(), 0);
+    assert_eq!(world.cluster.nodes[&1].group().state().stamp.era().number(), 0);
 }
 
 #[tokio::test(start_paused = true)]

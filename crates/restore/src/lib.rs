@@ -21,7 +21,7 @@ mod restoring;
 pub use erasing::{Loss, Repeated, losses};
 pub use newest::require_newest;
 pub use rest::archive_rest;
-pub use restore::{Step, restore};
+pub use restore::{RestoreStep, restore};
 pub use restoring::{
     Asked, Author, Change, Changes, Ending, Erased, Finding, OUTDATED, Order, Origin, Outcome, Part, Purpose,
     Report, Restore, RootKeyChoice, Scratch, Sparing, Surroundings, open_keys,

@@ -22,7 +22,7 @@ const SLACK_MS: u64 = 1_000;
 
 /// A step of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum RestoreStep {
     /// An earlier attempt has loaded this many bytes of the backup's files.
     Found(u64),
     /// This many more bytes of the backup's files are loaded.
@@ -51,7 +51,7 @@ pub async fn restore(
     until: Option<Moment>,
     keys: &Keys,
     engine: Arc<dyn Engine>,
-    mut progress: impl FnMut(Step),
+    mut progress: impl FnMut(RestoreStep),
 ) -> Result<Replayed, BackupError> {
     let shard = manifest.shard()?;
     let position = shard.position();
@@ -97,7 +97,7 @@ pub async fn restore(
         replay
             .add(content.previous_term, content.entries, content.state_digest)
             .await?;
-        progress(Step::Applied { index, last });
+        progress(RestoreStep::Applied { index, last });
     }
     let replayed = replay.finish();
     match log.gap {
@@ -191,7 +191,7 @@ async fn load(
     manifest: &Manifest,
     keys: &Keys,
     engine: Arc<dyn Engine>,
-    progress: &mut impl FnMut(Step),
+    progress: &mut impl FnMut(RestoreStep),
 ) -> Result<Restored, BackupError> {
     let shard = manifest.shard()?;
     let damaged = |what: &str| BackupError::Damaged {
@@ -210,14 +210,14 @@ async fn load(
     };
     if first > 0 {
         reached!("restore.files-skipped");
-        progress(Step::Found(
+        progress(RestoreStep::Found(
             shard.files[..first].iter().map(|file| file.bytes).sum(),
         ));
     }
     let mut chunks = reader.chunks(first);
     while let Some((chunk, stored_bytes)) = chunks.try_next().await? {
         restoration.add(chunk).await?;
-        progress(Step::Loaded(stored_bytes));
+        progress(RestoreStep::Loaded(stored_bytes));
     }
     let restored = restoration.finish(&expected).await?;
     let is_of_backup = restored.replayed().is_none_or(|last| last == shard.position());

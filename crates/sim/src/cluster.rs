@@ -387,7 +387,7 @@ impl Cluster {
 
     /// Gives the node a wrong identity in its configuration from its next start on, or the right
     /// one again if `what` is `None`.
-    pub(crate) fn misname(&self, id: NodeId, what: Option<Misnamed>) {
+    pub(crate) fn set_wrong_identity(&self, id: NodeId, what: Option<Misnamed>) {
         self.machine(id).inside.state().misnamed = what;
     }
 

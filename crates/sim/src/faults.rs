@@ -265,7 +265,7 @@ impl Run {
             Fault::TriggerSnapshot { target } => operators::trigger_snapshot(self, *target, lasting).await,
             Fault::Reindex => operators::reindex(self, lasting).await,
             Fault::Reconfigure { target } => operators::reconfigure(self, *target, lasting).await,
-            Fault::Misname { target, what } => mistakes::misname(self, *target, *what, lasting).await,
+            Fault::Misname { target, what } => mistakes::wrong_identity(self, *target, *what, lasting).await,
             Fault::Stranger => mistakes::stranger(self, lasting).await,
             Fault::WrongState { target, restart } => {
                 stories::wrong_state(self, *target, *restart, lasting).await

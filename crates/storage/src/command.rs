@@ -6,7 +6,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_machine::{Body, Command, Evaluated, Expect, FEATURE_LEVEL, Guard, Mutation, Sequenced, Write};
-use holdfast_types::{Bucket, Family, Millis, ShardEpoch, Stamp};
+use holdfast_types::{Bucket, Era, Family, Millis, ShardEpoch, Stamp};
 use prost::Message;
 
 use crate::proto;
@@ -58,7 +58,7 @@ pub fn encode(command: &Command) -> Bytes {
             request_floor,
             record,
         } => Kind::SetClock(proto::SetClock {
-            era: (*era).into(),
+            era: era.number(),
             request_floor_ms: request_floor.0,
             record: Some(mutation_to_proto(record)),
         }),
@@ -74,7 +74,7 @@ pub fn encode(command: &Command) -> Bytes {
         level: command.body.level(),
         epoch: command.epoch.0,
         wall_ms: command.wall.0,
-        era: command.era.into(),
+        era: command.era.number(),
         body: Some(body),
     };
     let mut out = BytesMut::with_capacity(1 + message.encoded_len());
@@ -146,9 +146,8 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
     })
 }
 
-fn era(number: u32) -> Result<u8, UndecodableCommand> {
-    let era = u8::try_from(number).ok().filter(|era| *era <= Stamp::ERA_MAX);
-    era.ok_or_else(|| body(format!("there is no era {number}")))
+fn era(number: u32) -> Result<Era, UndecodableCommand> {
+    Era::numbered(number).ok_or_else(|| body(format!("there is no era {number}")))
 }
 
 fn body(what: impl Into<String>) -> UndecodableCommand {
@@ -309,7 +308,7 @@ mod tests {
 
     fn command(body: Body) -> Command {
         Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
             wall: Millis(1_000),
             body,
@@ -395,8 +394,8 @@ mod tests {
             }),
             1 => any::<u64>().prop_map(|index| Body::TrimChanges { index }),
             1 => any::<u32>().prop_map(|level| Body::RaiseFeatureLevel { level }),
-            1 => (0..=Stamp::ERA_MAX, any::<u64>(), arbitrary_mutation()).prop_map(|(era, floor, record)| {
-                Body::SetClock { era, request_floor: Millis(floor), record }
+            1 => (0..=Era::LAST.number(), any::<u64>(), arbitrary_mutation()).prop_map(|(era, floor, record)| {
+                Body::SetClock { era: Era::numbered(era).unwrap(), request_floor: Millis(floor), record }
             }),
             1 => arbitrary_sequenced().prop_map(Body::Sequenced),
         ]
@@ -405,7 +404,7 @@ mod tests {
     proptest! {
         #[test]
         fn round_trips(epoch: u64, wall: u64, body in arbitrary_body()) {
-            let command = Command { era: 0, epoch: ShardEpoch(epoch), wall: Millis(wall), body };
+            let command = Command { era: holdfast_types::Era::FIRST, epoch: ShardEpoch(epoch), wall: Millis(wall), body };
             prop_assert_eq!(decode(&encode(&command)), Ok(command));
         }
 

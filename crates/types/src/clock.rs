@@ -31,34 +31,63 @@ impl Millis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
+/// The span between two corrections of the log clock. Only this module computes with eras.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Era(u8);
+
+impl Era {
+    /// That of a log clock which was never set back.
+    pub const FIRST: Era = Era(0);
+    /// The last one that a stamp can hold.
+    pub const LAST: Era = Era(63);
+
+    /// The era with this stored number, if there is one.
+    pub fn numbered(number: u32) -> Option<Era> {
+        u8::try_from(number).ok().map(Era).filter(|era| *era <= Era::LAST)
+    }
+
+    /// The number that is stored.
+    pub fn number(self) -> u32 {
+        self.0.into()
+    }
+
+    /// The era that the next correction begins. `None`: the clock cannot be set back again.
+    pub fn next(self) -> Option<Era> {
+        Era::numbered(self.number() + 1)
+    }
+
+    /// The era before this one. The first is its own.
+    pub fn previous(self) -> Era {
+        Era(self.0.saturating_sub(1))
+    }
+
+    /// The earliest possible stamp of this millisecond in this era.
+    pub fn at(self, time: Millis) -> Stamp {
+        Stamp((u64::from(self.0) << TIME_BITS | time.0) << COUNTER_BITS)
+    }
+}
+
 const COUNTER_BITS: u32 = 16;
 const TIME_BITS: u32 = 42;
 
 impl Stamp {
-    /// The last era.
-    pub const ERA_MAX: u8 = 63;
     /// The latest time that a leader stamps: the beginning of the year 2109.
     pub const TIME_MAX: Millis = Millis(4_386_441_600_000);
 
     /// The stamp of the change after the one stamped `self`, if the leader's clock shows `wall`. It
     /// is later than `self`, even if that clock is behind.
     pub fn next(self, wall: Millis) -> Self {
-        Stamp(self.0 + 1).max(Stamp::in_era(self.era(), wall))
+        Stamp(self.0 + 1).max(self.era().at(wall))
     }
 
     /// The earliest possible stamp of this millisecond in the first era.
     pub fn first_of(time: Millis) -> Self {
-        Stamp::in_era(0, time)
-    }
-
-    /// The earliest possible stamp of this millisecond in this era.
-    pub fn in_era(era: u8, time: Millis) -> Self {
-        Stamp((u64::from(era) << TIME_BITS | time.0) << COUNTER_BITS)
+        Era::FIRST.at(time)
     }
 
     /// The era.
-    pub fn era(self) -> u8 {
-        (self.0 >> (COUNTER_BITS + TIME_BITS)) as u8
+    pub fn era(self) -> Era {
+        Era((self.0 >> (COUNTER_BITS + TIME_BITS)) as u8)
     }
 
     /// The wall-clock part.
@@ -76,7 +105,7 @@ pub struct ClockDoubt {
     /// leapt with them.
     pub ignored_ms: u64,
     /// The era of the log clock.
-    pub era: u8,
+    pub era: Era,
 }
 
 /// One occasion on which the log clock was set back.
@@ -107,7 +136,7 @@ impl Corrections {
     pub fn corrected(&self, stamp: Stamp) -> Stamp {
         self.0.iter().fold(stamp, |stamp, one| {
             let by_ms = if one.covers(stamp) { one.by_ms } else { 0 };
-            Stamp::in_era(stamp.era().max(one.next.era()), stamp.millis().minus(by_ms))
+            stamp.era().max(one.next.era()).at(stamp.millis().minus(by_ms))
         })
     }
 
@@ -140,7 +169,7 @@ impl Corrections {
             if one.by_ms > 0 && one.covers(stamp) {
                 return Some((one, stamp));
             }
-            stamp = stamp.max(Stamp::in_era(one.next.era(), stamp.millis()));
+            stamp = stamp.max(one.next.era().at(stamp.millis()));
         }
         None
     }
@@ -148,10 +177,10 @@ impl Corrections {
     /// The earliest stamp that a change at this true time can have.
     pub fn stamp_at(&self, time: Millis) -> Stamp {
         let Some(end) = self.0.iter().find(|one| time < one.next.millis()) else {
-            return Stamp::in_era(self.0.last().map_or(0, |one| one.next.era()), time);
+            return self.0.last().map_or(Era::FIRST, |one| one.next.era()).at(time);
         };
         let shown = Some(time.plus(end.by_ms)).filter(|shown| *shown >= end.from.millis());
-        Stamp::in_era(end.from.era(), shown.unwrap_or(time))
+        end.from.era().at(shown.unwrap_or(time))
     }
 }
 
@@ -188,14 +217,14 @@ mod tests {
 
     #[test]
     fn a_later_era_has_later_stamps_with_their_own_times() {
-        let (ahead, set_back) = (Stamp::first_of(Stamp::TIME_MAX), Stamp::in_era(1, Millis(5)));
+        let (ahead, set_back) = (Stamp::first_of(Stamp::TIME_MAX), Era(1).at(Millis(5)));
         assert!(set_back > ahead.next(Millis(0)));
         let next = set_back.next(Millis(9));
-        assert_eq!((ahead.era(), next.era(), next.millis()), (0, 1, Millis(9)));
         assert_eq!(
-            Stamp::in_era(Stamp::ERA_MAX, Stamp::TIME_MAX).era(),
-            Stamp::ERA_MAX
+            (ahead.era(), next.era(), next.millis()),
+            (Era(0), Era(1), Millis(9))
         );
+        assert_eq!(Era::LAST.at(Stamp::TIME_MAX).era(), Era::LAST);
     }
 
     #[test]
@@ -204,10 +233,10 @@ mod tests {
         let corrections = Corrections(vec![Correction {
             from: Stamp::first_of(Millis(5_200)),
             by_ms: 5_000,
-            next: Stamp::in_era(1, Millis(300)),
+            next: Era(1).at(Millis(300)),
         }]);
         for (time, era, shown) in [(100, 0, 100), (250, 0, 5_250), (300, 1, 300), (5_250, 1, 5_250)] {
-            let stamp = Stamp::in_era(era, Millis(shown));
+            let stamp = Era(era).at(Millis(shown));
             assert_eq!(corrections.stamp_at(Millis(time)), stamp);
             assert_eq!(corrections.time_of(stamp), Millis(time));
         }
@@ -222,9 +251,9 @@ mod tests {
     #[test]
     fn a_restore_may_begin_an_era_within_the_error() {
         let step = |era, by_ms: u64| Correction {
-            from: Stamp::in_era(era, Millis(5_300)),
+            from: Era(era).at(Millis(5_300)),
             by_ms,
-            next: Stamp::in_era(era + 1, Millis(5_300 - by_ms)),
+            next: Era(era + 1).at(Millis(5_300 - by_ms)),
         };
         let corrections = Corrections(vec![step(0, 0), step(1, 5_000)]);
         let row = Stamp::first_of(Millis(5_200));
@@ -235,9 +264,9 @@ mod tests {
     #[test]
     fn an_error_may_be_corrected_in_two_steps() {
         let step = |era, from, to| Correction {
-            from: Stamp::in_era(era, Millis(from)),
+            from: Era(era).at(Millis(from)),
             by_ms: 5_000,
-            next: Stamp::in_era(era + 1, Millis(to)),
+            next: Era(era + 1).at(Millis(to)),
         };
         let corrections = Corrections(vec![step(0, 10_100, 5_300), step(1, 5_300, 400)]);
         assert_eq!(corrections.time_of(Stamp::first_of(Millis(10_200))), Millis(200));

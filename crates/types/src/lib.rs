@@ -58,7 +58,7 @@ pub use audit::{AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall};
 pub use caller_names::{
     ANONYMOUS, CallerPattern, PATTERN, TOKEN_CALLER, UNVERIFIED, is_reserved_name, is_verified_name,
 };
-pub use clock::{Clock, ClockDoubt, Correction, Corrections, Expect, Millis, Stamp};
+pub use clock::{Clock, ClockDoubt, Correction, Corrections, Era, Expect, Millis, Stamp};
 pub use credential::{
     Credential, CredentialId, CredentialKind, CredentialValue, Idle, LoginActivity, LoginAttempt, Passkey,
     PasskeyDetails, PasswordSet, PasswordUse, RecoveryCode, RetiredSecret, Secret, Totp, TotpAlgorithm,

@@ -49,7 +49,7 @@ pub(crate) struct Share {
 }
 
 #[derive(Default)]
-struct Step {
+struct FieldStep {
     before: Option<Value>,
     index: u64,
     /// The position of its share. `None`: it stands for any number of changes without ties.
@@ -59,11 +59,12 @@ struct Step {
 #[derive(Default)]
 struct Mark {
     /// Oldest first.
-    steps: Vec<Step>,
+    steps: Vec<FieldStep>,
     conflict: Option<Conflict>,
 }
 
-struct Blame<'b> {
+/// What the entries so far have done to one account.
+pub(crate) struct Blame<'b> {
     job: &'b Job,
     realm: &'b Realm,
     ties: &'b Ties,
@@ -72,7 +73,7 @@ struct Blame<'b> {
     marks: BTreeMap<Field, Mark>,
     /// For each field whose mark has gone: the value that was taken back.
     repaired: BTreeMap<Field, Option<Value>>,
-    shares: Vec<Share>,
+    pub(crate) shares: Vec<Share>,
     /// The fields of all shares.
     tied: BTreeSet<Field>,
     /// The items whose expiry keeps a transaction. All their other steps must stay with it.
@@ -88,20 +89,13 @@ pub(crate) fn plan(
     survey: &Survey,
     now: Millis,
 ) -> Result<Plan, Error> {
-    let mut blame = Blame {
+    let mut blame = Blame::new(
         job,
-        realm: &survey.realm.value,
-        ties: &survey.ties,
-        account: timeline.id.to_string(),
+        &survey.realm.value,
+        &survey.ties,
+        timeline.id.to_string(),
         now,
-        marks: BTreeMap::new(),
-        repaired: BTreeMap::new(),
-        shares: Vec::new(),
-        tied: BTreeSet::new(),
-        lapsed: BTreeSet::new(),
-        is_new: false,
-        is_used: false,
-    };
+    );
     let (mut item_event, mut last_event) = (None, Millis(0));
     while let Some(entry) = timeline.next_entry()? {
         blame.entry(&entry);
@@ -224,9 +218,26 @@ fn any(events: &[&Event], field: &Field) -> bool {
     events.iter().any(|event| names(event, field))
 }
 
-impl Blame<'_> {
+impl<'b> Blame<'b> {
+    pub(crate) fn new(job: &'b Job, realm: &'b Realm, ties: &'b Ties, account: String, now: Millis) -> Self {
+        Blame {
+            job,
+            realm,
+            ties,
+            account,
+            now,
+            marks: BTreeMap::new(),
+            repaired: BTreeMap::new(),
+            shares: Vec::new(),
+            tied: BTreeSet::new(),
+            lapsed: BTreeSet::new(),
+            is_new: false,
+            is_used: false,
+        }
+    }
+
     /// Turns the marks into changes: one for each step, newest first. `fields` are those of now.
-    fn changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
+    pub(crate) fn changes(&mut self, mut fields: BTreeMap<Field, Value>) -> Vec<Change> {
         let mut changes = Vec::new();
         for (field, Mark { steps, conflict }) in std::mem::take(&mut self.marks) {
             let conflict = conflict.or(self.lapsed.contains(&field).then_some(EXPIRED));
@@ -236,7 +247,7 @@ impl Blame<'_> {
                 continue;
             }
             let mut from = fields.remove(&field).filter(|value| value.lasts(self.now));
-            for Step { before, index, share } in steps.into_iter().rev() {
+            for FieldStep { before, index, share } in steps.into_iter().rev() {
                 if let Some(share) = share {
                     self.shares[share].fields.retain(|other| *other != field);
                 } else if has_ties {
@@ -312,7 +323,7 @@ impl Blame<'_> {
         [&change.from, &change.to].map(|value| value.as_ref().filter(|one| one.lasts(self.now)))
     }
 
-    fn entry(&mut self, entry: &Entry) {
+    pub(crate) fn entry(&mut self, entry: &Entry) {
         let (own, others): (Vec<_>, Vec<_>) = entry.events.iter().partition(|event| is_own(self.job, event));
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
         let shares: Vec<usize> = independent(&own)
@@ -424,13 +435,13 @@ impl Blame<'_> {
             conflict,
         });
         if share.is_some() || mark.steps.last().is_none_or(|last| last.share.is_some()) {
-            mark.steps.push(Step {
+            mark.steps.push(FieldStep {
                 before: from.cloned(),
                 index: entry.index,
                 share,
             });
         }
-        let is_back = |last: &mut Step| mark.conflict.is_none() && is_same(last.before.as_ref(), to);
+        let is_back = |last: &mut FieldStep| mark.conflict.is_none() && is_same(last.before.as_ref(), to);
         if mark.steps.pop_if(is_back).is_some() {
             if mark.steps.is_empty() {
                 self.marks.remove(&change.field);
@@ -446,9 +457,9 @@ impl Blame<'_> {
         let Some(mark) = self.marks.get_mut(&change.field) else {
             let taken_back = self.repaired.get(&change.field);
             if taken_back.is_some_and(|value| is_same(value.as_ref(), to)) && !is_same(from, to) {
-                let step = Step {
+                let step = FieldStep {
                     before: from.cloned(),
-                    ..Step::default()
+                    ..FieldStep::default()
                 };
                 let mark = Mark {
                     steps: vec![step],
@@ -459,7 +470,7 @@ impl Blame<'_> {
             return false;
         };
         let is_login = matches!(change.field, Field::Credential(_)) && is_same(change.from.as_ref(), to);
-        let is_back = |step: &Step| is_same(step.before.as_ref(), to);
+        let is_back = |step: &FieldStep| is_same(step.before.as_ref(), to);
         let kept = match mark.conflict {
             None => mark.steps.iter().rposition(is_back),
             Some(Conflict::Changed) => mark.steps.first().is_some_and(is_back).then_some(0),
@@ -503,7 +514,7 @@ impl Blame<'_> {
     fn give_up(&mut self, field: Field, conflict: Conflict) {
         let mark = self.marks.entry(field).or_default();
         if mark.steps.is_empty() {
-            mark.steps.push(Step::default());
+            mark.steps.push(FieldStep::default());
         }
         if mark.conflict != Some(Conflict::Merged) {
             mark.conflict = Some(conflict);

@@ -43,7 +43,7 @@ pub use edit::{Change, Conflict, Edit, Outcome};
 pub use error::Error;
 pub use field::{Field, Value};
 pub use matching::{Condition, Matching};
-pub use past::{Past, Step};
+pub use past::{Past, PastChange};
 pub use survey::Job;
 pub use undo::{Options, Undo};
 pub use write::{Cluster, Writer};

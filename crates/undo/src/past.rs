@@ -23,7 +23,7 @@ pub struct Past {
     /// An error if it did not exist, or had the data of a person who is erased.
     pub account: Result<v1::Account, Error>,
     /// Oldest first.
-    pub steps: Vec<Step>,
+    pub steps: Vec<PastChange>,
     /// The steps begin after this time.
     pub since: Millis,
     /// Whether the cluster was made by a restore. Its steps then begin after that.
@@ -33,7 +33,7 @@ pub struct Past {
 }
 
 /// What one log entry did to an account.
-pub struct Step {
+pub struct PastChange {
     /// Who did it, and why. The keys of items are left out.
     pub events: Vec<v1::AccountChange>,
     /// The values. `None`: some may be those of a person who is erased.
@@ -90,7 +90,7 @@ impl Past {
             entry
                 .changes
                 .retain(|change| !is_same(change.from.as_ref(), change.to.as_ref()));
-            past.steps.push(Step {
+            past.steps.push(PastChange {
                 events: entry.events.iter().map(message).collect(),
                 changes: Some(entry.changes),
             });

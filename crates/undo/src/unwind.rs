@@ -169,3 +169,6 @@ impl<'u> Unwinding<'u> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,6 +8,9 @@ use holdfast_bench::{Measurement, Options, Workload};
 use super::Turn;
 use crate::sample::Figure;
 
+/// Holdfast looks for expired sessions this often, so that many seconds of them may wait.
+const SWEEP: Duration = Duration::from_secs(5);
+
 impl Turn<'_> {
     pub(super) fn dormant_sessions(&mut self) -> Result<()> {
         let accounts = self.accounts_for(Workload::Day)?;
@@ -40,8 +43,9 @@ impl Turn<'_> {
         };
         let expired = stored.saturating_sub(self.cluster.dormant_sessions + live);
         self.report(row, &[(Figure::ExpiredRows, expired as f64)])?;
+        let lifetime = self.cluster.session_lifetime.unwrap_or(Duration::MAX);
         ensure!(
-            expired <= live / 4,
+            expired as f64 <= live as f64 * (0.25 + SWEEP.div_duration_f64(lifetime)),
             "expired rows pile up: there are {expired}, beside {live} sessions of the load"
         );
         Ok(())

@@ -378,18 +378,9 @@ impl Turn<'_> {
             true => of.store,
             false => self.cluster.site.system,
         };
-        let wanted = (
-            &self.part.name,
-            self.round,
-            store.name(),
-            &of.row,
-            Figure::PerSecond,
-        );
-        let mut samples = self.samples.all().iter();
-        let found = samples.rfind(|one| (&one.part, one.round, one.store, &one.row, one.figure) == wanted);
-        Ok(found
-            .with_context(|| format!("{} has no row `{}` yet", store.name(), of.row))?
-            .value)
+        let at = (&*self.part.name, self.round);
+        let found = self.samples.last(at, store.name(), &of.row, Figure::PerSecond);
+        found.with_context(|| format!("{} has no row `{}` yet", store.name(), of.row))
     }
 
     /// Number of accounts that a workload can use.

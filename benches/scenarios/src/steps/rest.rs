@@ -84,11 +84,8 @@ impl Turn<'_> {
     pub(super) fn match_memory(&mut self, row: &str) -> Result<()> {
         let site = self.cluster.site.clone();
         let memory_of = |store: &str| {
-            let wanted = (&self.part.name, self.round, store, row, Figure::Memory);
-            let mut samples = self.samples.all().iter();
-            let found =
-                samples.rfind(|one| (&one.part, one.round, one.store, &*one.row, one.figure) == wanted);
-            found.map(|sample| sample.value as u64)
+            let at = (&*self.part.name, self.round);
+            Some(self.samples.last(at, store, row, Figure::Memory)? as u64)
         };
         let both = memory_of(holdfast::Holdfast.name()).zip(memory_of(site.system.name()));
         let Some((wanted, taken)) = both.filter(|(wanted, taken)| wanted > taken) else {

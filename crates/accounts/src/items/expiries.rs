@@ -15,7 +15,7 @@ impl<V: View> Draft<'_, V> {
     pub(crate) fn settle_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
         let era = self.ctx.doubt.era;
         let [old, new] = [old, new].map(|item| {
-            let end = Stamp::in_era(era, item?.expire_time?.min(Stamp::TIME_MAX));
+            let end = era.at(item?.expire_time?.min(Stamp::TIME_MAX));
             Some((end, item?.value.as_bytes().len() as u64 / 1024))
         });
         if old == new {

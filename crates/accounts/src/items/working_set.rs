@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, Actor, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer, Rejection,
-    SessionStamp, Tally, Usage,
+    Account, AccountId, Actor, Era, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer,
+    Rejection, SessionStamp, Tally, Usage,
 };
 
 use super::item_bytes;
@@ -303,7 +303,7 @@ impl<V: View> Draft<'_, V> {
         let is_late =
             |stored: &Inventory| stored.soonest.is_some_and(|time| time <= now) && stored.due > Some(now);
         doubt.unconfirmed_ms > 0
-            || (doubt.era > 0 && self.working_set.accounts[id].stored.as_ref().is_some_and(is_late))
+            || (doubt.era > Era::FIRST && self.working_set.accounts[id].stored.as_ref().is_some_and(is_late))
     }
 
     /// Makes sure that a pass over the account's items begins at this time, or some time after it.

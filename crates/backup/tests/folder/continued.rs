@@ -99,8 +99,8 @@ async fn restore_until_cut(
     place: &Place,
     disk: &FaultyDisk,
     until: Option<Moment>,
-    is_cut: impl Fn(&[Step]) -> bool,
-) -> (Vec<Step>, Result<Replayed, BackupError>) {
+    is_cut: impl Fn(&[RestoreStep]) -> bool,
+) -> (Vec<RestoreStep>, Result<Replayed, BackupError>) {
     let manifest = place.manifest("monday").await.unwrap();
     let mut steps = Vec::new();
     let note = |step| {
@@ -114,10 +114,10 @@ async fn restore_until_cut(
     (steps, ended)
 }
 
-fn loaded(steps: &[Step]) -> usize {
+fn loaded(steps: &[RestoreStep]) -> usize {
     steps
         .iter()
-        .filter(|step| matches!(step, Step::Loaded(_)))
+        .filter(|step| matches!(step, RestoreStep::Loaded(_)))
         .count()
 }
 
@@ -133,7 +133,7 @@ async fn a_restore_continues_behind_its_staged_rows_unless_they_are_of_another_b
     let (steps, ended) = restore_until_cut(&place, &disk, None, |_| false).await;
     assert_eq!(ended.unwrap().restored.state().digest, group.applied().1.digest);
     assert!(
-        matches!(steps[0], Step::Found(bytes) if bytes > 22 << 20),
+        matches!(steps[0], RestoreStep::Found(bytes) if bytes > 22 << 20),
         "{steps:?}"
     );
     assert!(loaded(&steps) < 22, "{steps:?}");
@@ -166,8 +166,8 @@ async fn a_replay_continues_unless_it_has_passed_the_moment() {
         files.push(archive_log(&group, &archive, index, None).await);
     }
     let (disk, last) = (FaultyDisk::new(1), base + 10);
-    let applied = |index| Step::Applied { index, last };
-    let is_cut = |steps: &[Step]| steps.last() == Some(&applied(last - 1));
+    let applied = |index| RestoreStep::Applied { index, last };
+    let is_cut = |steps: &[RestoreStep]| steps.last() == Some(&applied(last - 1));
     let newest = Some(Moment::Newest);
     assert!(restore_until_cut(&place, &disk, newest, is_cut).await.1.is_err());
     let (steps, ended) = restore_until_cut(&place, &disk, newest, |_| false).await;

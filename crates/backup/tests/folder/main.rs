@@ -23,7 +23,7 @@ use holdfast_consensus::{
     StateExport,
 };
 use holdfast_machine::{Body, Command, Mutation, Write};
-use holdfast_restore::{Step, restore};
+use holdfast_restore::{RestoreStep, restore};
 use holdfast_storage::command;
 use holdfast_storage::engine::Engine;
 use holdfast_storage::faulty::FaultyDisk;
@@ -78,7 +78,7 @@ async fn put_value(group: &Group, n: u8, wall_ms: u64, value: Vec<u8>) -> u64 {
     let encoded = command::encode(&Command {
         epoch: ShardEpoch(1),
         wall: Millis(wall_ms),
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         body: Body::Mutate(mutation),
     });
     let deadline = Instant::now() + Duration::from_secs(20);
@@ -136,7 +136,7 @@ async fn restored(place: &Place, manifest: &Manifest, key: Option<&Key>) -> Resu
     let engine = Arc::new(FaultyDisk::new(2).open().unwrap());
     let mut bytes = 0;
     let count = |step| {
-        if let Step::Loaded(more) = step {
+        if let RestoreStep::Loaded(more) = step {
             bytes += more;
         }
     };

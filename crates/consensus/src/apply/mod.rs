@@ -627,7 +627,7 @@ mod tests {
             state.stamp = stamp;
             state.digest = sequenced.digest();
             let command = Command {
-                era: 0,
+                era: holdfast_types::Era::FIRST,
                 epoch: state.epoch,
                 wall: Millis(1),
                 body: Body::Sequenced(sequenced),
@@ -649,7 +649,7 @@ mod tests {
         let mut apply = async |index, body| {
             let (epoch, wall) = (applied.state().epoch, Millis(1));
             let encoded = EncodedCommand(command::encode(&Command {
-                era: 0,
+                era: holdfast_types::Era::FIRST,
                 epoch,
                 wall,
                 body,

@@ -159,7 +159,7 @@ mod tests {
 
     fn entry(index: u64, body: Body) -> LogEntry {
         let command = Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body,

@@ -246,7 +246,7 @@ impl Log {
             key,
         });
         Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch: self.epoch,
             wall: self.time,
             body: Body::Mutate(Mutation {

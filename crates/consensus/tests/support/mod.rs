@@ -56,7 +56,7 @@ pub(crate) fn account(key: &str, value: &str) -> Write {
 
 pub(crate) fn encoded(mutation: Mutation) -> EncodedCommand {
     EncodedCommand(command::encode(&Command {
-        era: 0,
+        era: holdfast_types::Era::FIRST,
         epoch: ShardEpoch(1),
         wall: Millis(1_000),
         body: Body::Mutate(mutation),

@@ -67,7 +67,7 @@ pub(super) struct Found<'s> {
 
 /// Where a node stands.
 #[derive(Clone, Copy)]
-struct Around<'s> {
+struct Position<'s> {
     view: u32,
     is_recursive: bool,
     /// The subquery of the nearest `IN`.
@@ -78,7 +78,7 @@ struct Around<'s> {
     restricted: Option<&'s Tree<'s>>,
 }
 
-impl Around<'_> {
+impl Position<'_> {
     fn restricts(&self, side: &Tree<'_>) -> bool {
         let is_restricted = |variable: &Tree<'_>| {
             let is_its_item = |node: &Tree<'_>| node.number("rtindex") == variable.number("varno");
@@ -135,31 +135,37 @@ impl<'s> Queries<'s> {
     pub(super) fn search(&mut self) -> Found<'s> {
         let mut found = Found::default();
         for (view, rule) in self.views {
-            let around = Around {
+            let position = Position {
                 view: *view,
                 is_recursive: false,
                 sublink: None,
                 is_required: false,
                 restricted: None,
             };
-            self.visit(&[], around, rule, &mut found);
+            self.visit(&[], position, rule, &mut found);
         }
         found
     }
 
-    fn visit(&mut self, scope: &Scope<'s>, around: Around<'s>, node: &'s Tree<'s>, found: &mut Found<'s>) {
+    fn visit(
+        &mut self,
+        scope: &Scope<'s>,
+        position: Position<'s>,
+        node: &'s Tree<'s>,
+        found: &mut Found<'s>,
+    ) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
             let collation = node.number("inputcollid").unwrap_or_default();
             let before = self.choices;
             let sides: Vec<_> = node
                 .list("args")
-                .map(|side| self.of(scope, around.sublink, side))
+                .map(|side| self.of(scope, position.sublink, side))
                 .collect();
             let is_plain = self.choices == before;
             let restricts = [0, 1].map(|at| {
                 node.list("args")
                     .nth(at)
-                    .is_some_and(|side| is_plain && around.restricts(side))
+                    .is_some_and(|side| is_plain && position.restricts(side))
             });
             if let Ok([Some(left), Some(right)]) = <[_; 2]>::try_from(sides) {
                 found.compared.push(Compared {
@@ -175,22 +181,22 @@ impl<'s> Queries<'s> {
         if says("inFromCl", "true") && node.get("subquery").is_none() {
             let with = node
                 .get("ctename")
-                .map(|name| Source::With(around.view, name.word));
+                .map(|name| Source::With(position.view, name.word));
             let source = with.or(node.number("relid").map(Source::Relation));
             found.items.extend(source.map(|source| (address(node), source)));
-            if around.is_recursive && !says("self_reference", "true") {
+            if position.is_recursive && !says("self_reference", "true") {
                 found.in_recursion.insert(address(node));
             }
         }
-        let around = Around {
-            is_recursive: around.is_recursive || says("cterecursive", "true"),
-            sublink: node.get("subselect").or(around.sublink),
+        let position = Position {
+            is_recursive: position.is_recursive || says("cterecursive", "true"),
+            sublink: node.get("subselect").or(position.sublink),
             is_required: match node.word {
                 "FROMEXPR" | "JOINEXPR" => true,
                 // The rows that differ decide `= ALL`.
                 "SUBLINK" => node.number("subLinkType") != Some(ALL_SUBLINK),
-                "" => around.is_required,
-                _ => around.is_required && says("boolop", "and"),
+                "" => position.is_required,
+                _ => position.is_required && says("boolop", "and"),
             },
             restricted: match (node.word, node.number("jointype")) {
                 ("JOINEXPR", Some(LEFT_JOIN)) => node.get("rarg"),
@@ -198,13 +204,13 @@ impl<'s> Queries<'s> {
                 ("JOINEXPR" | "FROMEXPR", _) => None,
                 // It has no part of `FROM`, so `IN` restricts only its subquery.
                 ("SUBLINK", _) => node.get("testexpr"),
-                _ => around.restricted,
+                _ => position.restricted,
             },
-            ..around
+            ..position
         };
         let inner = (node.word == "QUERY").then(|| [scope, &[node]].concat());
         for part in node.parts() {
-            self.visit(inner.as_deref().unwrap_or(scope), around, part, found);
+            self.visit(inner.as_deref().unwrap_or(scope), position, part, found);
         }
     }
 

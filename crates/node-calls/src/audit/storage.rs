@@ -15,9 +15,9 @@ use holdfast_wire::status::Reason;
 
 use crate::Calls;
 use crate::call::Call;
-use crate::router::Mutation;
+use crate::router::OnLeader;
 
-impl Mutation<Calls> for AuditStep {
+impl OnLeader<Calls> for AuditStep {
     async fn run(
         self,
         calls: &Calls,

@@ -119,7 +119,7 @@ impl Maker<'_> {
         if !is_archiver {
             return Ok(Duration::ZERO);
         }
-        let (now, sure) = (self.backups.shard.wall(), self.copier.now());
+        let (now, sure) = (self.backups.shard.steady_now(), self.copier.now());
         let (newest, pause) = match self.schedule.next(key, now, sure).await? {
             Next::InProgress => return Ok(Duration::ZERO),
             // The node that made it may have failed before the cluster knew of it.

@@ -8,7 +8,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, context_of_the_cluster};
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::change::{Basis, Decision};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
@@ -18,7 +18,7 @@ use holdfast_wire::v1;
 
 use super::Backups;
 
-impl Mutation<Backups> for v1::RecordBackupRequest {
+impl OnLeader<Backups> for v1::RecordBackupRequest {
     async fn run(
         self,
         calls: &Calls,
@@ -67,7 +67,7 @@ impl Mutation<Backups> for v1::RecordBackupRequest {
     }
 }
 
-impl Mutation<Backups> for BackupStep {
+impl OnLeader<Backups> for BackupStep {
     async fn run(
         self,
         calls: &Calls,

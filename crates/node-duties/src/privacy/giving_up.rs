@@ -14,7 +14,7 @@ use holdfast_storage::schema::keys::{self, Keys, WrappedKey};
 use holdfast_wire::status::Reason;
 
 use super::keys::{store, unusable};
-use crate::runner::{Duty, Step};
+use crate::runner::{Duty, ScanStep};
 
 const SAVE_THEM: &str = "`holdfast key rotate --root-key-lost` saves them under a new root key";
 
@@ -33,7 +33,7 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
     let (root, receipt_key) = (shard.keys.root().map_err(unusable)?, shard.keys.new_receipt_key());
     let wrapped = root.wrap(&[receipt_key.seed().clone(), DataKey::random()]).await;
     let wrapped = wrapped.map_err(|error| unusable(error.to_string()))?;
-    stored.value.give_up(&receipt_key, wrapped, shard.wall());
+    stored.value.give_up(&receipt_key, wrapped, shard.steady_now());
     store(writer, &stored, term).await
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn lead(duty: &Duty) -> Result<(), Failure> {
         Ok(
             give_up::step(&input.view, &input.state, progress)?.map(|(mutation, next)| {
                 *progress = next;
-                Step::write(mutation)
+                ScanStep::write(mutation)
             }),
         )
     })

@@ -67,7 +67,7 @@ async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysReques
         .iter()
         .map(|key| shard.keys.get(stored, key.key_id()))
         .collect::<Result<_, _>>()?;
-    let create_time_ms = shard.wall().0;
+    let create_time_ms = shard.steady_now().0;
     // A rotation that replaces a waiting one must not keep a receipt key that may be stolen.
     if !all.is_empty() && (wanted.receipt_key || !stored.proposed_verifier_key.is_empty()) {
         let key = shard.keys.new_receipt_key();

@@ -163,7 +163,7 @@ impl Privacy {
             })
         };
         let oldest = self.oldest_unclean();
-        let age_ms = oldest.map_or(0, |oldest| self.shard.wall().0.saturating_sub(oldest.0));
+        let age_ms = oldest.map_or(0, |oldest| self.shard.steady_now().0.saturating_sub(oldest.0));
         metrics::gauge!(ERASURE_UNCLEAN_SECONDS).set(Duration::from_millis(age_ms).as_secs_f64());
         let mut obstacles = self.obstacles();
         obstacles.remove(&Stage::Final);

@@ -18,7 +18,7 @@ use holdfast_storage::schema::retaining::{self, Retaining};
 use holdfast_storage::schema::{self, Record, RowView};
 use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
 
-use crate::runner::{Duty, Input, Step};
+use crate::runner::{Duty, Input, ScanStep};
 use crate::{all_realms, ratio_before, tidying};
 
 const DAY_MS: u64 = 86_400_000;
@@ -93,7 +93,7 @@ fn step(
     input: &Input,
     number: RealmNumber,
     unstored: &mut Option<Unstored>,
-) -> Result<Option<Step>, EngineError> {
+) -> Result<Option<ScanStep>, EngineError> {
     let (view, sure_time) = (&*input.view, input.sure_time);
     let is_paused = sure_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
     let realm = schema::realm::read(view, number)?;
@@ -109,7 +109,7 @@ fn step(
         Some(Unstored::Read(progress, steps)) => (progress, steps),
         Some(Unstored::Changed(progress)) => {
             row.value = progress;
-            return Ok(Some(Step::write(stored(&row, &realm))));
+            return Ok(Some(ScanStep::write(stored(&row, &realm))));
         }
     };
     let (rules, day) = (&realm.value.config.retention, sure_time.0 / DAY_MS);
@@ -136,7 +136,7 @@ fn step(
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
         *unstored = Some(Unstored::Read(progress, steps + 1));
-        return Ok(Some(Step::default().reaching(ratio)));
+        return Ok(Some(ScanStep::default().reaching(ratio)));
     }
     if !chosen.is_empty() {
         *unstored = Some(Unstored::Changed(progress.clone()));
@@ -147,7 +147,7 @@ fn step(
         reached!("retention.applied");
         tidying::request(number, &account, Operation::Privacy(change), "")
     };
-    Ok(Some(Step {
+    Ok(Some(ScanStep {
         mutation: stored(&row, &realm),
         requests: chosen.into_iter().map(request).collect(),
         counter: Some(RETENTION_CHANGES_TOTAL),

@@ -14,7 +14,7 @@ use holdfast_wire::v1;
 
 use super::{Privacy, Stage, advance};
 use crate::TICK;
-use crate::runner::{Duty, Step};
+use crate::runner::{Duty, ScanStep};
 
 /// The most orders that are remembered until they are final.
 const ORDERS_MAX: usize = 400;
@@ -54,7 +54,7 @@ pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     }
     duty.scan(
         Progress::through(shard.group.applied_index()),
-        |input, progress| Ok(redaction::step(&input.view, progress)?.map(Step::write)),
+        |input, progress| Ok(redaction::step(&input.view, progress)?.map(ScanStep::write)),
     )
     .await?;
     let order = Order {

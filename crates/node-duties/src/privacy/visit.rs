@@ -6,7 +6,7 @@ use holdfast_node_shard::realms;
 use holdfast_storage::schema::{self, realm};
 
 use super::Privacy;
-use crate::runner::{Duty, Step};
+use crate::runner::{Duty, ScanStep};
 
 /// Takes steps until there is nothing to do.
 pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
@@ -31,7 +31,7 @@ pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
         Ok(step.map(|(mutation, last)| {
             reached!("visit.step-taken");
             *after = last;
-            Step::write(mutation).reaching(ratio)
+            ScanStep::write(mutation).reaching(ratio)
         }))
     });
     visited.await.map(drop)

@@ -15,7 +15,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::Forwardable;
-use holdfast_node_calls::router::{self, Mutation};
+use holdfast_node_calls::router::{self, OnLeader};
 use holdfast_node_calls::{Calls, access};
 use holdfast_node_write::proposal;
 use holdfast_wire::convert::import;
@@ -146,7 +146,7 @@ impl Attempts {
         }
     }
 
-    pub(super) async fn once<M: Mutation<Streams>>(
+    pub(super) async fn once<M: OnLeader<Streams>>(
         &self,
         step: &M,
         give_up: Deadline,

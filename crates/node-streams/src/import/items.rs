@@ -12,7 +12,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{Prepared, carry_out_all, requests_of};
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::{Answer, Done};
 use holdfast_types::Millis;
 use holdfast_wire::convert::accounts;
@@ -32,7 +32,7 @@ const STEPPING_MAX: Duration = Duration::from_secs(1);
 
 /// The job goes in steps of the budget's size. The results are those of the first items. The others
 /// have to be sent again.
-impl Mutation<Streams> for ImportSteps {
+impl OnLeader<Streams> for ImportSteps {
     async fn run(
         self,
         calls: &Calls,

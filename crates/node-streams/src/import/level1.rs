@@ -10,7 +10,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::carry_out;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::level1::import_order::Turn;
 use holdfast_types::Millis;
 use holdfast_wire::convert::import::{self, ImportOptions};
@@ -61,7 +61,7 @@ impl Attempts {
     /// Waits for an item's turn, then retries the item until it has a final result.
     async fn one<M>(self, step: M, index: u64, mut turn: Turn) -> Finished
     where
-        M: Mutation<Streams, Response = v1::ImportItemResult>,
+        M: OnLeader<Streams, Response = v1::ImportItemResult>,
     {
         turn.comes().await;
         let give_up = Deadline::after(ITEM);
@@ -86,7 +86,7 @@ impl Attempts {
     }
 }
 
-impl Mutation<Streams> for ImportStep {
+impl OnLeader<Streams> for ImportStep {
     async fn run(
         self,
         calls: &Calls,
@@ -97,7 +97,7 @@ impl Mutation<Streams> for ImportStep {
     }
 }
 
-impl Mutation<Streams> for ExtendedImportStep {
+impl OnLeader<Streams> for ExtendedImportStep {
     async fn run(
         self,
         calls: &Calls,

@@ -22,7 +22,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::Mutation;
+use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_write::change::{Basis, Decision};
 use holdfast_node_write::{feature_level, proposal};
@@ -38,7 +38,7 @@ use crate::Streams;
 /// ago, because segments begin at least half a request window apart.
 const SEGMENTS_MAX: usize = 64;
 
-impl Mutation<Streams> for ImportCheckpoint {
+impl OnLeader<Streams> for ImportCheckpoint {
     async fn run(
         self,
         calls: &Calls,
@@ -75,7 +75,7 @@ impl Mutation<Streams> for ImportCheckpoint {
                 let window_ms = realm.config.request_window_ms;
                 let before = found.as_ref().map(|found| &found.value);
                 import::same_mode(before.and_then(|before| before.mode), mode)?;
-                import::same_restore(before.and_then(|before| before.restore), self.restore)?;
+                import::require_unchanged_restore(before.and_then(|before| before.restore), self.restore)?;
                 let progress = advanced(before, options.import_id, &self, now, window_ms);
                 if before.is_some_and(|before| same(before, &progress)) {
                     return Ok(Decision::keep(progress));

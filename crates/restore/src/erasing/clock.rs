@@ -25,14 +25,15 @@ impl Erasing<'_> {
         let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
         let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
         let time = own.millis().minus(by_ms);
-        if own.millis() <= self.latest() || time > self.latest() || own.era() == Stamp::ERA_MAX {
+        let is_wrong = own.millis() > self.latest() && time <= self.latest();
+        let Some(next) = own.era().next().filter(|_| is_wrong) else {
             return Ok(());
-        }
+        };
         record.value.confirm();
         let correction = Correction {
-            from: since.max(Stamp::in_era(own.era(), since.millis())),
+            from: since.max(own.era().at(since.millis())),
             by_ms,
-            next: Stamp::in_era(own.era() + 1, time),
+            next: next.at(time),
         };
         set_clock(state, record, correction).await
     }
@@ -48,7 +49,7 @@ impl Erasing<'_> {
         let correction = Correction {
             from: own,
             by_ms: 0,
-            next: Stamp::in_era((newest.era() + 1).min(Stamp::ERA_MAX), own.millis()),
+            next: newest.era().next().unwrap_or(newest.era()).at(own.millis()),
         };
         let record = schema::clock::read(&*state.view())?;
         set_clock(state, record, correction).await

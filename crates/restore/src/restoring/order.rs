@@ -11,7 +11,7 @@ use holdfast_storage::engine::{Engine, View};
 use holdfast_types::{Actor, Millis};
 
 use super::{Changes, Finding, Sparing};
-use crate::Step;
+use crate::RestoreStep;
 
 /// What the new cluster is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,7 +146,7 @@ pub trait Surroundings {
     fn scratch(&mut self) -> Result<Scratch, BackupError>;
 
     /// Shows the progress of the copy.
-    fn step(&mut self, _step: Step) {}
+    fn step(&mut self, _step: RestoreStep) {}
 
     /// Tells the operator a warning, or why the restore waits.
     fn note(&mut self, _text: String) {}

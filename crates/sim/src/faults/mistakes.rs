@@ -19,14 +19,14 @@ const UNREACHABLE: Duration = Duration::from_millis(1_700);
 
 /// The node restarts with a wrong cluster id or node id in its configuration, and with the right
 /// one when the fault ends.
-pub(super) async fn misname(run: &Run, target: Target, what: Misnamed, lasting: Duration) -> bool {
+pub(super) async fn wrong_identity(run: &Run, target: Target, what: Misnamed, lasting: Duration) -> bool {
     let Some(id) = run.find(target) else { return false };
     let cluster = &run.cluster;
-    cluster.misname(id, Some(what));
+    cluster.set_wrong_identity(id, Some(what));
     cluster.kill(id);
     cluster.restart(id);
     sleep(lasting).await;
-    cluster.misname(id, None);
+    cluster.set_wrong_identity(id, None);
     cluster.kill(id);
     cluster.try_again(id);
     true

@@ -23,9 +23,9 @@ pub(super) struct Kept(BTreeMap<String, Entry>);
 
 struct Entry {
     image: Image,
-    /// What the store's files contained besides, and the era in which they did.
+    /// What the store's files contained besides, and the round in which they did.
     remnants: Vec<Version>,
-    era: u64,
+    round: u64,
     /// Shared with the readers, so it also tells whether there are any.
     is_released: Arc<AtomicBool>,
     last_open: Instant,
@@ -38,9 +38,9 @@ impl Drop for Entry {
 }
 
 impl Kept {
-    /// The name of a view that was kept in this era or before.
-    pub(super) fn made_until(&self, era: u64) -> Option<String> {
-        let found = self.0.iter().find(|(_, entry)| entry.era <= era);
+    /// The name of a view that was kept in this round or before.
+    pub(super) fn made_until(&self, round: u64) -> Option<String> {
+        let found = self.0.iter().find(|(_, entry)| entry.round <= round);
         found.map(|(name, _)| name.clone())
     }
 
@@ -84,7 +84,7 @@ impl KeptViews for FaultyEngine {
             let entry = Entry {
                 image: disk.current.clone(),
                 remnants: disk.remnants.gone_from(&disk.current),
-                era: disk.remnants.era(),
+                round: disk.remnants.round(),
                 is_released: Arc::default(),
                 last_open: Instant::now(),
             };

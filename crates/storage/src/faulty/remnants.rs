@@ -23,10 +23,10 @@ pub(super) type Version = (Family, Bytes, Bytes);
 #[derive(Default)]
 pub(super) struct Remnants {
     text: Option<&'static [u8]>,
-    /// Each version, and the era in which it was last written.
+    /// Each version, and the round in which it was last written.
     versions: BTreeMap<Version, u64>,
-    era: u64,
-    /// Each view of this era has a clone.
+    round: u64,
+    /// Each view of this round has a clone.
     viewers: Arc<()>,
     /// The same for earlier eras.
     earlier_viewers: Vec<(u64, Weak<()>)>,
@@ -44,7 +44,7 @@ impl Remnants {
     pub(super) fn note(&mut self, family: Family, key: &Bytes, value: &Bytes) {
         if self.text.is_some_and(|text| row_contains(key, value, text)) {
             self.versions
-                .insert((family, key.clone(), value.clone()), self.era);
+                .insert((family, key.clone(), value.clone()), self.round);
         }
     }
 
@@ -69,25 +69,29 @@ impl Remnants {
         self.versions().filter(is_gone).cloned().collect()
     }
 
-    /// Forgets a version, unless it was written again after `era`.
-    pub(super) fn remove(&mut self, version: &Version, era: u64) {
-        if self.versions.get(version).is_some_and(|written| *written <= era) {
+    /// Forgets a version, unless it was written again after `round`.
+    pub(super) fn remove(&mut self, version: &Version, round: u64) {
+        if self
+            .versions
+            .get(version)
+            .is_some_and(|written| *written <= round)
+        {
             self.versions.remove(version);
         }
     }
 
-    pub(super) fn era(&self) -> u64 {
-        self.era
+    pub(super) fn round(&self) -> u64 {
+        self.round
     }
 
-    /// Ends the present era, and returns it.
+    /// Ends the present round, and returns it.
     pub(super) fn end_era(&mut self) -> u64 {
         let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
-        self.earlier_viewers.push((self.era, viewers));
+        self.earlier_viewers.push((self.round, viewers));
         self.earlier_viewers
             .retain(|(_, viewers)| viewers.strong_count() > 0);
-        self.era += 1;
-        self.era - 1
+        self.round += 1;
+        self.round - 1
     }
 
     /// What a view holds while it is open.
@@ -95,10 +99,10 @@ impl Remnants {
         self.viewers.clone()
     }
 
-    /// Whether a view is open that was taken in this era or before. The era must have ended.
-    pub(super) fn is_viewed(&self, era: u64) -> bool {
+    /// Whether a view is open that was taken in this round or before. The round must have ended.
+    pub(super) fn is_viewed(&self, round: u64) -> bool {
         let mut earlier = self.earlier_viewers.iter();
-        earlier.any(|(of, viewers)| *of <= era && viewers.strong_count() > 0)
+        earlier.any(|(of, viewers)| *of <= round && viewers.strong_count() > 0)
     }
 
     /// Views end with their process.

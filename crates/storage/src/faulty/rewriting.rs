@@ -21,13 +21,13 @@ const STEP_BYTES_MAX: u64 = 64 << 10;
 
 struct FaultyRewrite {
     engine: FaultyEngine,
-    /// The era that ended when the pass began, and the versions that were gone by then.
+    /// The round that ended when the pass began, and the versions that were gone by then.
     began: u64,
     gone: Vec<Version>,
     /// The families that are still to be rewritten, with their sizes at the beginning.
     families: Vec<(Family, u64)>,
     total_bytes: u64,
-    /// The era that ended with the last step.
+    /// The round that ended with the last step.
     ended: u64,
 }
 

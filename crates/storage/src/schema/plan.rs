@@ -185,7 +185,7 @@ mod tests {
 
     fn run(engine: &FaultyEngine, state: &mut State, mutation: Mutation) -> Reply {
         let command = Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body: Body::Mutate(mutation),

@@ -143,7 +143,7 @@ pub fn lists_on_disk(
 }
 
 /// What gives some accounts their index rows.
-pub struct Step {
+pub struct SweepStep {
     /// It has no writes if the index rows are right already.
     pub mutation: Mutation,
     /// For how many of the accounts it is, from the first one on.
@@ -155,7 +155,7 @@ pub fn step(
     view: &dyn View,
     realm: &Versioned<Realm>,
     accounts: &[AccountId],
-) -> Result<Option<Step>, EngineError> {
+) -> Result<Option<SweepStep>, EngineError> {
     if realm::read(view, realm.value.number)?.is_none_or(|now| now.stamp != realm.stamp) {
         return Ok(None);
     }
@@ -181,7 +181,7 @@ pub fn step(
             mutation.writes.extend(changes.writes);
         }
     }
-    Ok(Some(Step { mutation, visited }))
+    Ok(Some(SweepStep { mutation, visited }))
 }
 
 /// Ends the sweep: all indexes can be searched. The realm keeps its revision, because its rules

@@ -8,7 +8,7 @@ use holdfast_types::{FieldViolation, RealmId, Rejection};
 
 use super::accounts::looked_up;
 use super::check::Check;
-use super::mutations::{self, Mutation};
+use super::mutations::{self, WriteRequest};
 use super::read_mask::{ReadMask, read_mask};
 use super::reads::{Freshness, freshness};
 use super::time::duration;
@@ -69,7 +69,7 @@ fn identifier(message: v1::IdentifierReference) -> Result<WantedIdentifier, Reje
 /// Reads a BatchChangeAccounts request. An invalid change does not affect the others.
 pub fn changes(
     message: v1::BatchChangeAccountsRequest,
-) -> Result<Vec<Result<Mutation, Rejection>>, Rejection> {
+) -> Result<Vec<Result<WriteRequest, Rejection>>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     check_count(&mut check, "changes", message.changes.len());
@@ -78,7 +78,7 @@ pub fn changes(
     Ok(changes.map(|change| one_change(&realm, change)).collect())
 }
 
-fn one_change(realm: &RealmId, message: v1::BatchedChange) -> Result<Mutation, Rejection> {
+fn one_change(realm: &RealmId, message: v1::BatchedChange) -> Result<WriteRequest, Rejection> {
     use v1::batched_change::Change;
     let wrong = |why: &str| Rejection::Invalid(vec![FieldViolation::new(MESSAGE, why)]);
     let mutation = match message.change {

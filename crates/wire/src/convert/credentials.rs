@@ -18,7 +18,7 @@ pub use self::logins::{complete_login, record_login};
 use super::accounts::{self, account_name, identifier_to_message, state};
 use super::check::{Check, etag};
 use super::lifecycle::restriction_to_message;
-use super::mutations::{Mutation, finish};
+use super::mutations::{WriteRequest, finish};
 use super::read_mask::{ReadMask, read_mask};
 use super::reads::{Freshness, freshness};
 use super::time;
@@ -29,7 +29,7 @@ const TOTP_DIGITS: u32 = 6;
 const TOTP_PERIOD_SECONDS: u32 = 30;
 
 /// Reads an AddCredential request.
-pub fn add_credential(message: v1::AddCredentialRequest) -> Result<Mutation, Rejection> {
+pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let credential = check.required("credential", message.credential);
@@ -66,7 +66,7 @@ pub(super) fn new_credential(
 }
 
 /// Reads a ReplaceCredential request.
-pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Mutation, Rejection> {
+pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let id = credential_id(&mut check, "credential_id", &message.credential_id);
@@ -105,7 +105,7 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Mutat
 }
 
 /// Reads a RevokeCredential request.
-pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<Mutation, Rejection> {
+pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let id = credential_id(&mut check, "credential_id", &message.credential_id);

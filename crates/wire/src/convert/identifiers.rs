@@ -8,7 +8,7 @@ use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, S
 
 use super::accounts::{account_name, identifier_ref};
 use super::check::Check;
-use super::mutations::{Mutation, finish, finish_masked};
+use super::mutations::{WriteRequest, finish, finish_masked};
 use super::reads::{Freshness, freshness};
 use super::realms::whole_ms;
 use super::time;
@@ -70,7 +70,7 @@ pub fn checked(realm: &RealmId, found: Availability) -> v1::CheckIdentifierRespo
 }
 
 /// Reads a ReleaseIdentifier request.
-pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<Mutation, Rejection> {
+pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let identifier = identifier(&mut check, message.identifier);
@@ -88,7 +88,9 @@ pub fn release_identifier(message: v1::ReleaseIdentifierRequest) -> Result<Mutat
 
 /// Reads a CreateVerificationCode request. The code is derived from the caller's request id, which
 /// is therefore a secret. So the request is recorded under another id.
-pub fn create_verification_code(message: v1::CreateVerificationCodeRequest) -> Result<Mutation, Rejection> {
+pub fn create_verification_code(
+    message: v1::CreateVerificationCodeRequest,
+) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let identifier = identifier(&mut check, message.identifier);
@@ -125,7 +127,9 @@ pub fn create_verification_code(message: v1::CreateVerificationCodeRequest) -> R
 }
 
 /// Reads a RedeemVerificationCode request.
-pub fn redeem_verification_code(message: v1::RedeemVerificationCodeRequest) -> Result<Mutation, Rejection> {
+pub fn redeem_verification_code(
+    message: v1::RedeemVerificationCodeRequest,
+) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     if message.code.is_empty() {

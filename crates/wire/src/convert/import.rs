@@ -15,7 +15,7 @@ use super::accounts::new_account;
 use super::batch::violation_to_message;
 use super::check::{Check, etag};
 use super::credentials::new_credential;
-use super::mutations::{AccountChoice, Mutation};
+use super::mutations::{AccountChoice, WriteRequest};
 use super::read_mask::ReadMask;
 use super::restore;
 use crate::status::Problem;
@@ -114,7 +114,7 @@ pub fn same_mode(begun: Option<ImportMode>, now: Option<ImportMode>) -> Result<(
 }
 
 /// Rejects a resumed import whose `restore` differs from the value it began with.
-pub fn same_restore(begun: Option<bool>, now: Option<bool>) -> Result<(), Rejection> {
+pub fn require_unchanged_restore(begun: Option<bool>, now: Option<bool>) -> Result<(), Rejection> {
     let mut check = Check::new();
     if let (Some(begun), Some(now)) = (begun, now)
         && begun != now
@@ -129,7 +129,11 @@ pub fn same_restore(begun: Option<bool>, now: Option<bool>) -> Result<(), Reject
 }
 
 /// Reads an item. `birth` is the creation time for its request id.
-pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> Result<Mutation, Rejection> {
+pub fn item(
+    options: &ImportOptions,
+    birth: Millis,
+    message: v1::ImportItem,
+) -> Result<WriteRequest, Rejection> {
     let import_id = options.import_id;
     let mut check = Check::new();
     if message.index == 0 {
@@ -161,7 +165,7 @@ pub fn item(options: &ImportOptions, birth: Millis, message: v1::ImportItem) -> 
         _ => operation(&mut check, options, lasting_id, message),
     };
     let mutation = (|| {
-        Some(Mutation {
+        Some(WriteRequest {
             mask: ReadMask::default(),
             realm: options.realm.clone(),
             account: AccountChoice::new(account?, lasting_id),

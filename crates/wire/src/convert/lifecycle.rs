@@ -9,13 +9,13 @@ use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restrictio
 
 use super::accounts::required_time;
 use super::check::{Check, etag};
-use super::mutations::{Mutation, finish_masked};
+use super::mutations::{WriteRequest, finish_masked};
 use super::reads::{Freshness, freshness};
 use super::time;
 use crate::v1;
 
 /// Reads an AddRestriction request.
-pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<Mutation, Rejection> {
+pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteRequest, Rejection> {
     use v1::add_restriction_request::End;
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -49,7 +49,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<Mutation, R
 }
 
 /// Reads a RemoveRestriction request.
-pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Mutation, Rejection> {
+pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::RemoveRestriction {
         code: message.code,
         etag: etag(message.etag),
@@ -64,7 +64,7 @@ pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<Mutat
 }
 
 /// Reads a PlaceLegalHold request.
-pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<Mutation, Rejection> {
+pub fn place_legal_hold(message: v1::PlaceLegalHoldRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::PlaceLegalHold {
         case_reference: message.case_reference,
     };
@@ -108,7 +108,7 @@ pub fn get_held_account(message: v1::GetHeldAccountRequest) -> Result<GetHeldAcc
 }
 
 /// Reads a LiftLegalHold request.
-pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<Mutation, Rejection> {
+pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::LiftLegalHold {
         case_reference: message.case_reference,
     };
@@ -122,7 +122,7 @@ pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<Mutation, Re
 }
 
 /// Reads a PurgeAccount request.
-pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<Mutation, Rejection> {
+pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::PurgeNow {
         etag: etag(message.etag),
     };
@@ -136,7 +136,7 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<Mutation, Rejec
 }
 
 /// Reads an EndSessions request.
-pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<Mutation, Rejection> {
+pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rejection> {
     let v1::EndSessionsRequest {
         name,
         request_id,
@@ -146,7 +146,7 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<Mutation, Rejecti
 }
 
 /// Reads a MergeAccounts request.
-pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<Mutation, Rejection> {
+pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest, Rejection> {
     const FIELD: &str = "merged_account";
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
@@ -168,7 +168,7 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<Mutation, Rej
 }
 
 /// Reads an UndoMerge request.
-pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<Mutation, Rejection> {
+pub fn undo_merge(message: v1::UndoMergeRequest) -> Result<WriteRequest, Rejection> {
     mutation(
         &message.name,
         &message.request_id,
@@ -184,7 +184,7 @@ fn mutation(
     context: Option<v1::RequestContext>,
     mask: Option<prost_types::FieldMask>,
     change: Lifecycle,
-) -> Result<Mutation, Rejection> {
+) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", name);
     let request_id = check.request_id("request_id", request_id);

@@ -1,7 +1,7 @@
 //! Converts requests that change one account.
 //!
-//! Each becomes a [`Mutation`], which has everything that the accounts crate needs except for
-//! values from the replicated realm. [`Mutation::into_request`] adds those.
+//! Each becomes a [`WriteRequest`], which has everything that the accounts crate needs except for
+//! values from the replicated realm. [`WriteRequest::into_request`] adds those.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ const UPDATE_PATHS: &str = "display_name, labels, locale, restrictions, time_zon
 
 /// A well-formed request to change one account.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Mutation {
+pub struct WriteRequest {
     /// The realm.
     pub realm: RealmId,
     /// The account.
@@ -54,7 +54,7 @@ impl AccountChoice {
     }
 }
 
-impl Mutation {
+impl WriteRequest {
     /// The id of the account. `realm` must be the realm of this mutation.
     pub fn account_in(&self, realm: &Realm, caller: &Caller) -> AccountId {
         match &self.account {
@@ -81,7 +81,7 @@ impl Mutation {
 }
 
 /// Reads a CreateAccount request.
-pub fn create_account(message: v1::CreateAccountRequest) -> Result<Mutation, Rejection> {
+pub fn create_account(message: v1::CreateAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     let account = check.optional_account_id("account_id", &message.account_id);
@@ -93,7 +93,7 @@ pub fn create_account(message: v1::CreateAccountRequest) -> Result<Mutation, Rej
     let mask = read_mask(&mut check, message.read_mask);
     let mutation = (|| {
         let request_id = request_id?;
-        Some(Mutation {
+        Some(WriteRequest {
             realm: realm?,
             account: AccountChoice::new(account?, request_id),
             request_id,
@@ -106,7 +106,7 @@ pub fn create_account(message: v1::CreateAccountRequest) -> Result<Mutation, Rej
 }
 
 /// Reads an UpdateAccount request.
-pub fn update_account(message: v1::UpdateAccountRequest) -> Result<Mutation, Rejection> {
+pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let account = check.required("account", message.account).unwrap_or_default();
     let name = check.account_name("account.name", &account.name);
@@ -214,7 +214,7 @@ fn nothing_unnamed(check: &mut Check, account: &v1::Account) {
 }
 
 /// Reads a ChangeIdentifiers request.
-pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Mutation, Rejection> {
+pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let realm = name.as_ref().map(|(realm, _)| realm);
@@ -298,7 +298,7 @@ fn identifier_move(
 }
 
 /// Reads a DeleteAccount request.
-pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<Mutation, Rejection> {
+pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let request_id = check.request_id("request_id", &message.request_id);
@@ -310,7 +310,7 @@ pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<Mutation, Rej
 }
 
 /// Reads an UndeleteAccount request.
-pub fn undelete_account(message: v1::UndeleteAccountRequest) -> Result<Mutation, Rejection> {
+pub fn undelete_account(message: v1::UndeleteAccountRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     let request_id = check.request_id("request_id", &message.request_id);
@@ -327,7 +327,7 @@ pub(super) fn finish(
     request_id: Option<RequestId>,
     actor: Actor,
     operation: Option<Operation>,
-) -> Result<Mutation, Rejection> {
+) -> Result<WriteRequest, Rejection> {
     finish_masked(check, name, request_id, actor, operation, None)
 }
 
@@ -339,11 +339,11 @@ pub(super) fn finish_masked(
     actor: Actor,
     operation: Option<Operation>,
     mask: Option<FieldMask>,
-) -> Result<Mutation, Rejection> {
+) -> Result<WriteRequest, Rejection> {
     let mask = read_mask(&mut check, mask);
     let mutation = (|| {
         let (realm, account) = name?;
-        Some(Mutation {
+        Some(WriteRequest {
             realm,
             account: AccountChoice::Named(account),
             request_id: request_id?,

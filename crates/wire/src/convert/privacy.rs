@@ -10,7 +10,7 @@ use super::accounts::account_name;
 use super::changes::is_consumer;
 use super::check::{Check, entry};
 use super::cursor::Cursor;
-use super::mutations::{Mutation, finish};
+use super::mutations::{WriteRequest, finish};
 use super::reads::{Freshness, batch_of_names, freshness};
 use super::realms::whole_ms;
 use super::{collections, page, time};
@@ -26,7 +26,7 @@ const EXPIRING_MAX: usize = 100;
 pub fn record_consent(
     message: v1::RecordConsentRequest,
     random: ([u8; 8], [u8; 32]),
-) -> Result<Mutation, Rejection> {
+) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
     purpose_name(&mut check, "purpose", &message.purpose);

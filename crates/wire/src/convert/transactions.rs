@@ -11,13 +11,13 @@ use prost_types::{Duration, Timestamp};
 
 pub use self::transact::{batch_transact, transact};
 use super::check::{Check, etag};
-use super::mutations::{AccountChoice, Mutation};
+use super::mutations::{AccountChoice, WriteRequest};
 use super::read_mask::read_mask;
 use super::time;
 use crate::v1;
 
 /// Reads a PutItem request.
-pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
+pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> {
     use v1::put_item_request::Value;
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -57,7 +57,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<Mutation, Rejection> {
 }
 
 /// Reads an UpdateItem request.
-pub fn update_item(message: v1::UpdateItemRequest) -> Result<Mutation, Rejection> {
+pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejection> {
     use v1::update_item_request::Value;
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
@@ -91,7 +91,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<Mutation, Rejection
 }
 
 /// Reads a DeleteItem request.
-pub fn delete_item(message: v1::DeleteItemRequest) -> Result<Mutation, Rejection> {
+pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
     let condition = match etag(message.etag) {
@@ -110,7 +110,7 @@ pub fn delete_item(message: v1::DeleteItemRequest) -> Result<Mutation, Rejection
 }
 
 /// Reads a TakeItem request.
-pub fn take_item(message: v1::TakeItemRequest) -> Result<Mutation, Rejection> {
+pub fn take_item(message: v1::TakeItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
     alone(
@@ -124,7 +124,7 @@ pub fn take_item(message: v1::TakeItemRequest) -> Result<Mutation, Rejection> {
 }
 
 /// Reads an IncrementItem request.
-pub fn increment_item(message: v1::IncrementItemRequest) -> Result<Mutation, Rejection> {
+pub fn increment_item(message: v1::IncrementItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
     match (message.delta, message.increment) {
@@ -152,7 +152,7 @@ pub fn increment_item(message: v1::IncrementItemRequest) -> Result<Mutation, Rej
 }
 
 /// Reads a DeleteCollection request.
-pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<Mutation, Rejection> {
+pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("name", &message.name);
     alone(
@@ -204,7 +204,7 @@ fn alone(
     action: ItemAction,
     request_id: &str,
     context: Option<v1::RequestContext>,
-) -> Result<Mutation, Rejection> {
+) -> Result<WriteRequest, Rejection> {
     let request_id = check.request_id("request_id", request_id);
     let actor = check.actor(context);
     let mutation = named.and_then(|(realm, ItemKey { account, place })| {
@@ -220,7 +220,7 @@ fn alone(
             action,
         };
         check_value(&mut check, &step);
-        Some(Mutation {
+        Some(WriteRequest {
             realm,
             account,
             request_id: request_id?,

@@ -3,7 +3,7 @@
 use clap::Args;
 use holdfast_formats::json::{AccountJson, ChangeJson};
 use holdfast_types::Millis;
-use holdfast_undo::Step;
+use holdfast_undo::PastChange;
 use serde_json::json;
 
 use super::show;
@@ -57,7 +57,7 @@ pub(crate) async fn run(past: &Past, global: &Global) -> Result<(), Failure> {
     found.steps.into_iter().try_for_each(|step| print(step, global))
 }
 
-fn print(step: Step, global: &Global) -> Result<(), Failure> {
+fn print(step: PastChange, global: &Global) -> Result<(), Failure> {
     let events: Vec<ChangeJson> = step.events.into_iter().map(Into::into).collect();
     let (changes, mut lines): (Vec<_>, Vec<_>) = step.changes.iter().flatten().map(described).unzip();
     let is_hidden = step.changes.is_none();

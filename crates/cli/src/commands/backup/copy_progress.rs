@@ -1,6 +1,6 @@
 //! Shows the progress of a copy, and reads the limit to its rate.
 
-use holdfast_restore::Step;
+use holdfast_restore::RestoreStep;
 use indicatif::ProgressBar;
 
 use crate::terminal::{output, progress};
@@ -43,16 +43,16 @@ impl CopyProgress {
     }
 
     /// Shows a step of a restore.
-    pub(super) fn restored(&mut self, step: Step) {
+    pub(super) fn restored(&mut self, step: RestoreStep) {
         match step {
-            Step::Found(bytes) => {
+            RestoreStep::Found(bytes) => {
                 let found = output::bytes(bytes);
                 self.bar
                     .suspend(|| note!("continuing an interrupted restore after {found} of the backup"));
                 self.found(bytes);
             }
-            Step::Loaded(bytes) => self.copied(bytes),
-            Step::Applied { index, last } => {
+            RestoreStep::Loaded(bytes) => self.copied(bytes),
+            RestoreStep::Applied { index, last } => {
                 let first = *self.first_entry.get_or_insert_with(|| {
                     let template =
                         "{bar:32} {percent:>3}% of the archived log  {elapsed} elapsed, {eta} left";

@@ -11,7 +11,9 @@ use clap::Args;
 use holdfast_backup::{BackupError, Generations, Key, Keys, Place, time_text};
 use holdfast_formats::text;
 use holdfast_node::{Config, SystemClock};
-use holdfast_restore::{Asked, Changes, Finding, Order, Purpose, RootKeyChoice, Sparing, Step, Surroundings};
+use holdfast_restore::{
+    Asked, Changes, Finding, Order, Purpose, RestoreStep, RootKeyChoice, Sparing, Surroundings,
+};
 use holdfast_storage_rocksdb::RocksEngine;
 use holdfast_types::{Actor, Clock, Millis, counted};
 use serde_json::json;
@@ -321,7 +323,7 @@ impl Surroundings for Desk {
         })
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: RestoreStep) {
         let (bytes, is_visible) = self.copy;
         self.progress
             .get_or_insert_with(|| CopyProgress::new(bytes, is_visible))

@@ -34,7 +34,7 @@ impl Replica {
     /// Whether the mutation took effect.
     fn apply(&mut self, mutation: Mutation) -> bool {
         let command = Command {
-            era: 0,
+            era: holdfast_types::Era::FIRST,
             epoch: ShardEpoch(1),
             wall: Millis(1),
             body: Body::Mutate(mutation),

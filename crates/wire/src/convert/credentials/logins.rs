@@ -5,18 +5,18 @@ use holdfast_types::Rejection;
 
 use super::credential_id;
 use crate::convert::check::{Check, etag};
-use crate::convert::mutations::{Mutation, finish};
+use crate::convert::mutations::{WriteRequest, finish};
 use crate::convert::{time, transactions};
 use crate::v1;
 use crate::v1::record_login_request::Used;
 
 /// Reads a RecordLogin request.
-pub fn record_login(message: v1::RecordLoginRequest) -> Result<Mutation, Rejection> {
+pub fn record_login(message: v1::RecordLoginRequest) -> Result<WriteRequest, Rejection> {
     login(Check::new(), message, Login::default())
 }
 
 /// Reads a CompleteLogin request.
-pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<Mutation, Rejection> {
+pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequest, Rejection> {
     use v1::complete_login_request::Used as Factor;
     let mut check = Check::new();
     let session = if message.result() == v1::LoginResult::Success {
@@ -48,7 +48,7 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<Mutation,
 }
 
 /// Reads what both requests have. `more` is the rest.
-fn login(mut check: Check, message: v1::RecordLoginRequest, more: Login) -> Result<Mutation, Rejection> {
+fn login(mut check: Check, message: v1::RecordLoginRequest, more: Login) -> Result<WriteRequest, Rejection> {
     let name = check.account_name("name", &message.name);
     let succeeded = match message.result() {
         v1::LoginResult::Success => Some(true),

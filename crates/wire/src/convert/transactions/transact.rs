@@ -14,13 +14,13 @@ use super::{check_value, expiry, stamp, update};
 use crate::convert::accounts::new_account;
 use crate::convert::batch::check_count;
 use crate::convert::check::{Check, etag};
-use crate::convert::mutations::{self, AccountChoice, Mutation};
+use crate::convert::mutations::{self, AccountChoice, WriteRequest};
 use crate::convert::read_mask::read_mask;
 use crate::status::MESSAGE;
 use crate::v1;
 
 /// Reads a Transact request.
-pub fn transact(mut message: v1::TransactRequest) -> Result<Mutation, Rejection> {
+pub fn transact(mut message: v1::TransactRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let (realm, account, transaction, field) = if message.parts.is_empty() && message.parent.is_empty() {
         let (realm, account) = check.owner_name("name", &message.name).unzip();
@@ -44,7 +44,7 @@ pub fn transact(mut message: v1::TransactRequest) -> Result<Mutation, Rejection>
     let mutation = realm
         .zip(request_id)
         .zip(transaction)
-        .map(|((realm, request_id), transaction)| Mutation {
+        .map(|((realm, request_id), transaction)| WriteRequest {
             realm,
             account: AccountChoice::new(account, request_id),
             request_id,
@@ -58,7 +58,7 @@ pub fn transact(mut message: v1::TransactRequest) -> Result<Mutation, Rejection>
 /// Reads a BatchTransact request. An invalid transaction does not affect the others.
 pub fn batch_transact(
     message: v1::BatchTransactRequest,
-) -> Result<Vec<Result<Mutation, Rejection>>, Rejection> {
+) -> Result<Vec<Result<WriteRequest, Rejection>>, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     check_count(&mut check, "transactions", message.transactions.len());
