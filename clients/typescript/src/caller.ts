@@ -96,6 +96,8 @@ export class Caller {
     let patienceMs = Math.max(ATTEMPT_MS, isStream ? 0 : (rules.deadlineS * 1000) / 3);
     if (!call.isRead && nodes === this.#clientPorts) this.#nearby?.noteChange();
     const nearby = this.#nearbyFor(call);
+    // Any voter may be frozen, so a spread read keeps time for another.
+    if (nearby?.spreads && !isStream) patienceMs = Math.min(patienceMs, call.leftMs / 2);
     if (nearby?.wantsList()) this.#listing = this.#listNodes(nearby);
     // Only a stream waits for the near nodes, because it stays on its node.
     if (nearby && isStream) {

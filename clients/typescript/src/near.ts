@@ -20,6 +20,7 @@ const SILENCE_MS_MAX = 500;
 /** The leader also makes the changes. So it is spared this many spread reads for each. */
 const SPARED_PER_CHANGE = 16;
 const SPARED_MAX = 256;
+const ANSWERS_KEPT = 4;
 
 class Node {
   isInZone = false;
@@ -116,7 +117,7 @@ export class Nearby {
         // Calls that were under way together count once, or one slow batch would decide.
         if (began >= node.timed) {
           node.timed = node.silentSince;
-          node.tookMs = [node.timed - began, ...node.tookMs.slice(0, 3)];
+          node.tookMs = [node.timed - began, ...node.tookMs].slice(0, ANSWERS_KEPT);
         }
       }
       return result;
@@ -138,7 +139,7 @@ export class Nearby {
     const slowMs = (all.length > 0 ? Math.min(...all) : 0) * SLOW_FACTOR + SLOW_MARGIN_MS;
     for (const node of this.#nodes.values()) {
       const isSilent = node.waiting > 0 && now - node.silentSince > slowMs + SILENCE_MS_MAX;
-      const isSlow = node.tookMs.length > 0 && Math.min(...node.tookMs) > slowMs;
+      const isSlow = node.tookMs.length === ANSWERS_KEPT && Math.min(...node.tookMs) > slowMs;
       if (node.restsUntil <= now && (isSilent || isSlow)) node.rest();
     }
   }

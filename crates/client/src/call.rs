@@ -95,8 +95,7 @@ impl Call<'_> {
         let mut attempts = 0;
         let (mut unknown, mut is_renewed) = (false, false);
         let mut error = loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let limit = self.attempt_timeout.map_or(left, |timeout| timeout.min(left));
+            let limit = self.attempt_limit(deadline, attempts);
             attempts += 1;
             let (target, near) = self.pick();
             let until = Instant::now() + limit;
@@ -160,6 +159,16 @@ impl Call<'_> {
         };
         self.finish(&mut error, attempts, unknown);
         Err(error)
+    }
+
+    /// How long the attempt after this many others may take.
+    fn attempt_limit(&self, deadline: Instant, attempts: u32) -> Duration {
+        let mut left = deadline.saturating_duration_since(Instant::now());
+        // Any voter may be frozen, so a spread read keeps time for another.
+        if attempts == 0 && !self.opens_stream && self.nearby.is_some_and(|nearby| nearby.spreads) {
+            left /= 2;
+        }
+        self.attempt_timeout.map_or(left, |timeout| timeout.min(left))
     }
 
     fn policy(&self) -> RetryPolicy {

@@ -49,7 +49,7 @@ pub struct Near {
 /// The nodes near the caller.
 pub(crate) struct Nearby {
     pub(crate) caller: Near,
-    spreads: bool,
+    pub(crate) spreads: bool,
     connector: Connector,
     state: Mutex<State>,
     /// Whether the first attempt to get the list has ended.

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::fs;
+use std::time::Duration;
 
 use futures::future::{join, join_all};
 use holdfast_tests::api::http_get;
@@ -90,6 +91,8 @@ pub(super) async fn spread_reads_outlast_a_voter(libraries: &[Library], world: &
     let settings = Settings {
         endpoints: vec![world.cluster.client_address(leader)],
         spreads_reads: true,
+        // As long as a usual attempt, so one on a frozen node would use it up.
+        timeout: Duration::from_secs(3),
         ..world.settings_in("default")
     };
     let drivers = Vec::from_iter(libraries.iter().map(|library| Driver::start(library, &settings)));
@@ -100,7 +103,13 @@ pub(super) async fn spread_reads_outlast_a_voter(libraries: &[Library], world: &
         }
     };
     for (library, driver) in libraries.iter().zip(&drivers) {
-        let all = async || served(&world.cluster, &GETS, read_often(driver)).await.len() == 3;
+        // A program that has just started may need longer than the timeout.
+        let warm_up = async || {
+            for _ in 0..10 {
+                join_all((0..READS).map(|_| driver.ask("get ada"))).await;
+            }
+        };
+        let all = async || served(&world.cluster, &GETS, warm_up()).await.len() == 3;
         eventually(&format!("{} reads from all voters", library.name), all).await;
     }
     let follower = leader % 3 + 1;

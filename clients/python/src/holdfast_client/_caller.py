@@ -98,6 +98,9 @@ class Caller:
         if self._nearby and not (call.is_read or call.method.is_admin):
             self._nearby.note_change()
         nearby = self._nearby_for(call)
+        if nearby and self.config.spread_reads and not is_stream:
+            # Any voter may be frozen, so a spread read keeps time for another.
+            patience = min(patience, call.left() / 2)
         if nearby and nearby.wants_list() and (not self._listing or self._listing.done()):
             self._listing = asyncio.create_task(self._list_nodes(nearby))
         # Only a stream waits for the near nodes, because it stays on its node.

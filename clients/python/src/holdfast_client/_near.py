@@ -29,13 +29,14 @@ _SILENCE_S_MAX = 0.5
 # The leader also makes the changes. So it is spared this many spread reads for each.
 _SPARED_PER_CHANGE = 16
 _SPARED_MAX = 256
+_ANSWERS_KEPT = 4
 
 
 @dataclass
 class _Node:
     is_in_zone: bool = False
     # The fastest of the last answers counts, because some reads are slow on any node.
-    took: deque[float] = field(default_factory=lambda: deque(maxlen=4))
+    took: deque[float] = field(default_factory=lambda: deque(maxlen=_ANSWERS_KEPT))
     timed: float = -math.inf
     waiting: int = 0
     silent_since: float = 0
@@ -140,5 +141,6 @@ class Nearby:
         slow = fastest * _SLOW_FACTOR + _SLOW_MARGIN_S
         for node in self._nodes.values():
             is_silent = node.waiting and now - node.silent_since > slow + _SILENCE_S_MAX
-            if node.rests_until <= now and (is_silent or min(node.took, default=0) > slow):
+            is_slow = len(node.took) == _ANSWERS_KEPT and min(node.took) > slow
+            if node.rests_until <= now and (is_silent or is_slow):
                 node.rest()

@@ -107,8 +107,10 @@ final class Call {
   }
 
   /** How long the next attempt may take. */
-  long limitNs() {
-    return Math.min(leftNs(), rules.attemptTimeout().toNanos());
+  synchronized long limitNs() {
+    // Any voter may be frozen, so a spread read keeps time for another.
+    int shares = attempts == 0 && connection.spreads(rules) ? 2 : 1;
+    return Math.min(leftNs() / shares, rules.attemptTimeout().toNanos());
   }
 
   /** Begins an attempt. Returns false if the call has ended, and must no longer be sent. */

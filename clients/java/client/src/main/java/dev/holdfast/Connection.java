@@ -101,6 +101,11 @@ final class Connection {
     return rules.isStream() ? streams : clients;
   }
 
+  /** Whether such calls take turns among the voters. */
+  boolean spreads(Rules rules) {
+    return staysNear(rules) && nearby.spreads && !rules.isStream();
+  }
+
   /** Begins an attempt on a near node. Null: the call goes where it would go without a zone. */
   Nearby.Visit visit(Rules rules) {
     if (!staysNear(rules)) {

@@ -44,7 +44,7 @@ final class Nearby {
 
   private final String zone;
   private final String region;
-  private final boolean spreads;
+  final boolean spreads;
   private Map<String, Node> nodes = Map.of();
   private int turn = ThreadLocalRandom.current().nextInt();
   private int spared;
@@ -205,7 +205,7 @@ final class Nearby {
 
     /** The fastest of the last answers, because some reads are slow on any node. 0: unknown. */
     long latencyNs() {
-      return tookNs.isEmpty() ? 0 : Collections.min(tookNs);
+      return tookNs.size() < ANSWERS_KEPT ? 0 : Collections.min(tookNs);
     }
 
     boolean rests(long nowNs) {
