@@ -2,8 +2,8 @@
 -- retries safe; and an outbox from which other systems learn of changes.
 --
 -- Left out in PostgreSQL's favour, though most teams would need them: foreign keys, the index from an account to its
--- identifiers, the relay that reads and empties the outbox, the job that deletes old requests, and the change itself in
--- the outbox.
+-- identifiers, the relay that reads and empties the outbox, and the change itself in the outbox. Old requests are
+-- deleted only in loads with expiry.
 CREATE TABLE accounts (
     id      text PRIMARY KEY,
     version bigint NOT NULL DEFAULT 1,

@@ -14,19 +14,9 @@ use crate::sample::Figure;
 use crate::tables::{median, number};
 
 /// The label of each bar, its part and its row. A bar without samples is left out.
-const BARS: [[&str; 3]; 10] = [
-    ["whole login, batched", "logins-in-memory", "gathered whole login"],
-    ["whole login", "logins-in-memory", "whole login"],
-    [
-        "whole login, limited disk",
-        "logins-on-disk",
-        "limited disk: whole login",
-    ],
-    [
-        "whole login, page cache",
-        "logins-on-disk",
-        "page cache: whole login",
-    ],
+const BARS: [[&str; 3]; 8] = [
+    ["a day's mix", "short-day", "highest rate"],
+    ["logins with expiry", "steady-minutes", "gathered whole login"],
     ["session by key, batched", "lookups", "gathered lookup by key"],
     ["session by key", "lookups", "lookup by key"],
     ["transfer", "transfers", "transfer"],
@@ -46,7 +36,7 @@ const BEHIND: RGBColor = RGBColor(192, 110, 33);
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench chart")]
 pub(crate) struct Chart {
-    /// Files that `--samples` has written for the scenarios `large`, `items` or `peers`.
+    /// Files that `--samples` has written for the scenarios `day`, `large`, `items` or `peers`.
     #[arg(required = true)]
     files: Vec<PathBuf>,
 }
