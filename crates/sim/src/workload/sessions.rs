@@ -1,6 +1,6 @@
 //! A service that begins, checks, extends, rotates and ends the sessions of any account.
 //!
-//! It uses outdated stamps and ended sessions as readily as valid ones. Meanwhile, the clients in
+//! The service also sends outdated stamps and ended sessions on purpose. Meanwhile, the clients in
 //! `logins` change the same accounts, and record which sessions their changes end. In a long life,
 //! the clients in `life` do that. `judges::sessions` checks the answers.
 
