@@ -19,7 +19,7 @@ use crate::error::{ClientError, Outcome};
 use crate::gathering::Batched;
 use crate::near::{Attempt, Nearby};
 use crate::parties::{Parties, WRONG_CLUSTER};
-use crate::retry::{Next, Progress, RetryPolicy};
+use crate::retry::{Progress, RetryPolicy, Step};
 
 /// The key in a response's metadata for the leader's address. The address is that of the leader's
 /// client port or admin port, whichever was called.
@@ -145,7 +145,7 @@ impl Call<'_> {
             {
                 continue;
             }
-            if let Next::Retry { wait, elsewhere } = self.policy().step(&error, progress, backoff::draw()) {
+            if let Step::Retry { wait, elsewhere } = self.policy().step(&error, progress, backoff::draw()) {
                 free_moves = free_moves.saturating_sub(elsewhere.into());
                 // A newly named leader has not been tried yet, so do not wait. From the third
                 // attempt on, wait anyway, because nodes may name each other.

@@ -28,7 +28,7 @@ pub struct RetryPolicy {
 
 /// What to do after a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum Step {
     /// Return the error.
     GiveUp,
     /// Retry after a wait.
@@ -54,9 +54,9 @@ pub struct Progress {
 
 impl RetryPolicy {
     /// The next step after `error`. `draw` is a random number in `0.0..1.0`.
-    pub fn step(&self, error: &ClientError, progress: Progress, draw: f64) -> Next {
+    pub fn step(&self, error: &ClientError, progress: Progress, draw: f64) -> Step {
         if progress.attempts >= self.attempts_max || !can_help(error) {
-            return Next::GiveUp;
+            return Step::GiveUp;
         }
         let elsewhere = elsewhere_helps(error);
         let wait = if elsewhere && progress.free_moves > 0 {
@@ -67,9 +67,9 @@ impl RetryPolicy {
         };
         // A wait beyond the deadline cannot help, so return the error now.
         if wait >= progress.left {
-            Next::GiveUp
+            Step::GiveUp
         } else {
-            Next::Retry { wait, elsewhere }
+            Step::Retry { wait, elsewhere }
         }
     }
 }
@@ -127,7 +127,7 @@ mod tests {
 
     /// What happens after an error. The random number is 0.5: half of each maximum.
     #[rustfmt::skip]
-    const TABLE: [(Failed, Before, Next); 16] = [
+    const TABLE: [(Failed, Before, Step); 16] = [
         // Transport errors have no details. Nodes that have not been tried are tried at once, the
         // others after a backoff.
         ((Code::Unavailable, "", NotApplied, None), (1, 2, 9_000), retry(0, true)),
@@ -141,22 +141,22 @@ mod tests {
         // Unknown outcomes are resolved by a retry.
         ((Code::DeadlineExceeded, "DEADLINE", Unknown, None), (1, 0, 9_000), retry(50, true)),
         // Conclusive errors are not retried.
-        ((Code::AlreadyExists, "IDENTIFIER_UNAVAILABLE", NotApplied, None), (1, 2, 9_000), Next::GiveUp),
-        ((Code::Aborted, "ETAG_MISMATCH", NotApplied, None), (1, 2, 9_000), Next::GiveUp),
-        ((Code::InvalidArgument, "INVALID", NotApplied, None), (1, 2, 9_000), Next::GiveUp),
-        ((Code::Unimplemented, "", NotApplied, None), (1, 2, 9_000), Next::GiveUp),
-        ((Code::Unauthenticated, "", NotApplied, None), (1, 2, 9_000), Next::GiveUp),
+        ((Code::AlreadyExists, "IDENTIFIER_UNAVAILABLE", NotApplied, None), (1, 2, 9_000), Step::GiveUp),
+        ((Code::Aborted, "ETAG_MISMATCH", NotApplied, None), (1, 2, 9_000), Step::GiveUp),
+        ((Code::InvalidArgument, "INVALID", NotApplied, None), (1, 2, 9_000), Step::GiveUp),
+        ((Code::Unimplemented, "", NotApplied, None), (1, 2, 9_000), Step::GiveUp),
+        ((Code::Unauthenticated, "", NotApplied, None), (1, 2, 9_000), Step::GiveUp),
         // The result of an expired id can no longer be found out.
-        ((Code::InvalidArgument, "REQUEST_ID_EXPIRED", Unknown, None), (1, 2, 9_000), Next::GiveUp),
+        ((Code::InvalidArgument, "REQUEST_ID_EXPIRED", Unknown, None), (1, 2, 9_000), Step::GiveUp),
         // Contention: the server asks for a retry with the same id.
         ((Code::Aborted, "CONTENTION", NotApplied, Some(20)), (1, 2, 9_000), retry(70, false)),
         // No attempts left, and no time left.
-        ((Code::Unavailable, "", Unknown, None), (5, 2, 9_000), Next::GiveUp),
-        ((Code::Unavailable, "", Unknown, Some(500)), (1, 0, 400), Next::GiveUp),
+        ((Code::Unavailable, "", Unknown, None), (5, 2, 9_000), Step::GiveUp),
+        ((Code::Unavailable, "", Unknown, Some(500)), (1, 0, 400), Step::GiveUp),
     ];
 
-    const fn retry(wait_ms: u64, elsewhere: bool) -> Next {
-        Next::Retry {
+    const fn retry(wait_ms: u64, elsewhere: bool) -> Step {
+        Step::Retry {
             wait: Duration::from_millis(wait_ms),
             elsewhere,
         }
