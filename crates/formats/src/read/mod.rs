@@ -12,6 +12,7 @@
 mod form;
 mod records;
 mod rows;
+mod swallowed;
 mod table;
 mod users;
 

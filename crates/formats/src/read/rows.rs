@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_accounts::hash::{self, Reading};
 use serde_json::{Map, Value};
 
+use super::swallowed::check_swallowed;
 use super::table::{COLUMNS_MAX, TRUNCATED, cells, check_row, check_width, header_cells, id_in, nameless};
 use crate::Error;
 use crate::json::AccountJson;
@@ -131,12 +131,8 @@ impl Rows {
             Ok(cells) => cells,
             Err(why) => return Some(Err(why)),
         };
-        if let Some(below) = self.swallowed_row(row, &cells) {
-            return Some(Err(format!(
-                "line {} looks like another user, but is inside a value of this row: a quotation mark is missing or \
-                 too many. Correct it, or remove the line end from the value",
-                line + below
-            )));
+        if let Err(why) = check_swallowed(row, line, &cells, self.separator, self.names.len()) {
+            return Some(Err(why));
         }
         let checked = check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
         Some(checked.and_then(|()| match &self.reader {
@@ -162,40 +158,6 @@ impl Rows {
                 )
             }
         }
-    }
-
-    /// How many lines below its first one a row has a line that looks like a row itself. Two stray
-    /// quotation marks turn all that is between them into one value.
-    fn swallowed_row(&self, row: &str, cells: &[String]) -> Option<u64> {
-        let separator = char::from(self.separator);
-        let is_number = |text: &str| {
-            text.split(separator)
-                .next()
-                .is_some_and(|id| id.parse::<u64>().is_ok())
-        };
-        // What follows the closing quotation mark belongs to this row, and shows nothing.
-        let inside = || {
-            let values = cells
-                .iter()
-                .filter(|cell| cell.contains(['\n', '\r']) && cell.contains(separator));
-            values
-                .flat_map(|value| value.split([separator, '\n', '\r']))
-                .map(str::trim)
-        };
-        let has_hash = inside().any(|part| matches!(hash::read(part), Reading::Whole(_)));
-        let has_address = inside().any(|part| part.contains('@') && !part.contains(' '));
-        let is_row = |line: &str| {
-            let count = line.split(separator).count();
-            count > 1
-                && (has_hash
-                    || (count >= self.names.len() && has_address)
-                    || (count == self.names.len() && is_number(row) && is_number(line)))
-        };
-        let lines = row.lines().flat_map(|line| line.split('\r'));
-        (0..)
-            .zip(lines)
-            .skip(1)
-            .find_map(|(below, line)| is_row(line).then_some(below))
     }
 
     /// Splits a row as the program that wrote it does.

@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::swallowed::check_swallowed;
 use crate::Error;
 use crate::json::{AccountJson, IdentifierJson, VerificationJson};
 use crate::table::column::{self, COLUMN_NAMES};
@@ -103,18 +104,16 @@ impl Header {
         if let Err(why) = check_quotes(row.as_bytes(), self.separator, line) {
             return Some(Err(why));
         }
-        let account = self.account(row)?;
-        let is_short = || cells(row.as_bytes(), self.separator).len() < self.columns.len();
-        if account.is_ok() && !is_ended && is_short() {
+        let (cells, columns) = (cells(row.as_bytes(), self.separator), self.columns.len());
+        if let Err(why) = check_swallowed(row, line, &cells, self.separator, columns) {
+            return Some(Err(why));
+        }
+        let is_truncated = !is_ended && cells.len() < columns;
+        let account = check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells));
+        if account.is_ok() && is_truncated {
             return Some(Err(TRUNCATED.to_owned()));
         }
         Some(account)
-    }
-
-    /// The account in a row, or `None` if the row has no values.
-    fn account(&self, row: &str) -> Option<Result<AccountJson, String>> {
-        let cells = cells(row.as_bytes(), self.separator);
-        Some(check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells)))
     }
 
     fn read_row(&self, cells: Vec<String>) -> Result<AccountJson, String> {
@@ -298,7 +297,7 @@ mod tests {
             header.check("f", 1).unwrap();
             let separator = char::from(header.separator);
             let row = format!("ann@example.org{separator}\"Ann \"\"A\"\" Smith\"{separator}ann");
-            let account = header.account(&row).unwrap().unwrap();
+            let account = header.record(&row, 2, true).unwrap().unwrap();
             assert_eq!(account.account_id, "ann", "{line}");
             assert_eq!(account.display_name, "Ann \"A\" Smith");
             assert_eq!(account.identifiers[0].value, "ann@example.org");
@@ -315,7 +314,7 @@ mod tests {
         );
         header.check("f", 1).unwrap();
         let row = "7,a@b.example,TRUE,c@d.example,42,blue,fraud,01234,12,2026-01-31T12:00:00Z,\"a, b\",";
-        let account = serde_json::to_value(header.account(row).unwrap().unwrap()).unwrap();
+        let account = serde_json::to_value(header.record(row, 2, true).unwrap().unwrap()).unwrap();
         let verification = json!({ "state": "VERIFIED", "method": "import" });
         assert_eq!(
             account,
@@ -334,7 +333,7 @@ mod tests {
                 },
             })
         );
-        assert!(header.account(",,,,,,,,,,,").is_none());
+        assert!(header.record(",,,,,,,,,,,", 2, true).is_none());
     }
 
     #[test]
@@ -342,7 +341,7 @@ mod tests {
         let header = header("state,revision,update_time,email,emails,email_verified");
         header.check("f", 1).unwrap();
         let row = "ACTIVE,3,2026-01-31T12:00:00Z,a@b.example,a@b.example;c@d.example,true";
-        let account = serde_json::to_value(header.account(row).unwrap().unwrap()).unwrap();
+        let account = serde_json::to_value(header.record(row, 2, true).unwrap().unwrap()).unwrap();
         let verification = json!({ "state": "VERIFIED", "method": "import" });
         assert_eq!(
             account,
@@ -364,7 +363,7 @@ mod tests {
             ("b@b.example,a@b.example,t", &[false, true][..]),
             ("b@b.example,,t", &[false]),
         ] {
-            let identifiers = header.account(row).unwrap().unwrap().identifiers;
+            let identifiers = header.record(row, 2, true).unwrap().unwrap().identifiers;
             let found: Vec<bool> = identifiers.iter().map(|one| one.verification.is_some()).collect();
             assert_eq!(found, verified, "{row}");
         }
@@ -420,18 +419,18 @@ mod tests {
                 "attributes.score:double: `1,5` is not a number such as",
             ),
         ] {
-            let why = header.account(row).unwrap().unwrap_err();
+            let why = header.record(row, 2, true).unwrap().unwrap_err();
             assert!(why.contains(words), "{row}: {why}");
         }
         assert!(
             header
-                .account("Total:,,12")
+                .record("Total:,,12", 2, true)
                 .unwrap()
                 .unwrap_err()
                 .contains("totals")
         );
-        assert!(header.account("----,---,").is_none() && header.account("```").is_none());
-        let fine = header.account("=\"+4930123456\",,1.5").unwrap().unwrap();
+        assert!(header.record("----,---,", 2, true).is_none() && header.record("```", 2, true).is_none());
+        let fine = header.record("=\"+4930123456\",,1.5", 2, true).unwrap().unwrap();
         assert_eq!(fine.identifiers[0].value, "+4930123456");
     }
 

@@ -432,6 +432,17 @@ fn two_stray_quotation_marks_swallow_no_user() {
 }
 
 #[test]
+fn two_stray_quotation_marks_swallow_no_account_of_holdfasts_own_table() {
+    let read = |rows: &str| {
+        let table = format!("id,email,attributes.note\n{rows}\n");
+        records(table.as_bytes()).remove(0).account
+    };
+    let why = read("a,a@x.org,\"tall\nb,b@x.org,short\nc,c@x.org,6 ft 2\"").unwrap_err();
+    assert!(why.starts_with("line 3 looks like another user"), "{why}");
+    read("a,a@x.org,\"Main Street 1\nSpringfield, IL, 62701, USA\"").unwrap();
+}
+
+#[test]
 fn a_dump_in_json_leads_to_the_table_of_its_program() {
     let mut mapping = Mapping::default();
     mapping.program = crate::providers::PROGRAMS
