@@ -474,24 +474,17 @@ impl<'a> Turn<'a> {
     }
 
     fn divide(&mut self, row: &str, of: &str, by: &str) -> Result<()> {
-        let here = (&self.part.name, self.round, self.cluster.site.system.name());
+        let (at, store) = ((&*self.part.name, self.round), self.cluster.site.system.name());
         let samples = self.samples.all().iter();
-        let samples = samples.filter(|sample| (&sample.part, sample.round, sample.store) == here);
+        let samples = samples.filter(|sample| ((&*sample.part, sample.round), sample.store) == (at, store));
         // In a repetition, the rows also have the samples of the earlier times.
         let quotient = |figure: Figure| {
-            let last = |row: &str| {
-                samples
-                    .clone()
-                    .rfind(|one| one.row == row && one.figure == figure)
-            };
-            Some((figure, last(of)?.value / last(by)?.value))
+            let last = |row: &str| self.samples.last(at, store, row, figure);
+            Some((figure, last(of)? / last(by)?))
         };
         // A quotient of warnings would look like a warning itself.
         let is_result = |sample: &&Sample| !matches!(sample.figure, Figure::Errors | Figure::GeneratorBusy);
-        let above = samples
-            .clone()
-            .filter(|sample| sample.row == of)
-            .filter(is_result);
+        let above = samples.filter(|sample| sample.row == of).filter(is_result);
         let figures = distinct(above.map(|sample| sample.figure));
         let figures: Vec<_> = figures.into_iter().filter_map(quotient).collect();
         if figures.is_empty() {
