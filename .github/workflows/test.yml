@@ -40,6 +40,7 @@ jobs:
           - e2e-libraries
           - porcupine image tour
           - upgrade
+          - promise
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

@@ -21,6 +21,7 @@ mod messages;
 mod modules;
 mod packages;
 mod plan;
+mod promise;
 mod releases;
 mod results;
 mod runner;

@@ -12,15 +12,15 @@ use super::stories::STORIES;
 use crate::{Failure, workspace};
 
 /// A release that clusters can be upgraded from.
-struct Release {
-    version: &'static str,
-    commit: &'static str,
+pub(super) struct Release {
+    pub(super) version: &'static str,
+    pub(super) commit: &'static str,
     /// The modules of `tests/stories` whose ignored tests run with this release's program.
     stories: &'static [&'static str],
 }
 
 /// All releases, the newest first.
-const RELEASES: [Release; 5] = [
+pub(super) const RELEASES: [Release; 5] = [
     Release {
         version: "0.5.0",
         commit: "8240201d96699474ebbcfb999bacbd7555d9ae93",
@@ -87,7 +87,7 @@ pub(super) fn program_of(version: &str) -> Result<PathBuf, Stop> {
 
 impl Release {
     /// The program. The step is skipped if the history of this clone lacks the release.
-    fn program(&self) -> Result<PathBuf, Stop> {
+    pub(super) fn program(&self) -> Result<PathBuf, Stop> {
         let releases = workspace::target_dir()?.join("releases");
         let program = releases.join(format!("holdfast-{}", self.version));
         if program.exists() {

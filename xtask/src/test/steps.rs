@@ -3,7 +3,7 @@
 use self::Runs::{All, Both, ByName, Short};
 use super::runner::{Runner, Stop};
 use super::stories::Group;
-use super::{languages, lints, packages, releases, rust, stories, tour};
+use super::{languages, lints, packages, promise, releases, rust, stories, tour};
 
 /// The runs that have a step. Any step can also be named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +82,7 @@ pub(super) static STEPS: &[Step] = &[
     step("clients", All, "clients", "the libraries and integrations: linters, type checkers, and all tests", languages::all),
     step("porcupine", Both, "porcupine", "linearizability of real processes under kills and freezes", languages::porcupine),
     step("upgrade", All, "upgrade", "an upgrade from each release, and the way back", releases::upgrades),
+    step("promise", All, "promise", "the programs, applications and chart values of each release, with today's server and libraries", promise::keep),
     step("image", ByName, "image", "as root: the container image, as its user and with a read-only root", packages::image),
     step("pods", ByName, "pods", "as root: the Helm chart on real kubelets", packages::pods),
     step("tour", All, "tour", "the commands of the README and the pages in docs/", tour::take),

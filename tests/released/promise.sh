@@ -1,0 +1,151 @@
+#!/usr/bin/env bash
+# Runs what was written against a release, unchanged, with today's server and today's libraries.
+# `cargo xtask test promise` calls it for each release and each part that the release has.
+#
+# Usage: promise.sh VERSION COMMIT PART
+#
+# HOLDFAST_BIN is today's program, and HOLDFAST_PREVIOUS_RELEASE that of the release. WORK is a
+# directory that is kept between runs.
+set -euo pipefail
+version=$1 commit=$2 part=$3
+root=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+cd "$root"
+
+# Copies these paths of today's tree to $WORK. Build products stay, so that Maven compiles less.
+copy_todays() {
+    rsync --recursive --links --perms --checksum --delete --relative \
+        --exclude target --exclude node_modules --exclude dist "$@" "$WORK/"
+}
+
+# Replaces these paths in $WORK with those of the release. One that it lacks is only removed.
+take_released() {
+    for path in "$@"; do
+        rm -rf "${WORK:?}/$path"
+        if git cat-file -e "$commit:$path" 2>/dev/null; then
+            git archive "$commit" "$path" | tar --extract --touch --directory "$WORK"
+        fi
+    done
+}
+
+# The node ends with this script, and deletes its data.
+start_node() {
+    exec 3< <(exec "$HOLDFAST_BIN" test-node </dev/null)
+    read -r ready <&3
+    HOLDFAST_ENDPOINTS=$(jq --exit-status --raw-output .endpoint <<<"$ready")
+    HOLDFAST_ADMIN_ENDPOINTS=$(jq --exit-status --raw-output .admin_endpoint <<<"$ready")
+    export HOLDFAST_ENDPOINTS HOLDFAST_ADMIN_ENDPOINTS
+}
+
+# Runs a command, whose output must contain the first argument.
+prints() {
+    local wanted=$1 output
+    shift
+    output=$("$@")
+    [[ $output == *"$wanted"* ]] || { echo "\`$*\` lacks $wanted: $output" >&2; exit 1; }
+}
+
+# The release's program contains its Rust client and its generated code.
+part_command() {
+    local old=$HOLDFAST_PREVIOUS_RELEASE
+    start_node
+    prints ada "$old" account create --id ada --email Ada@example.com
+    prints Lovelace "$old" account update ada --display-name Lovelace
+    prints Lovelace "$old" account get ada
+    prints Lovelace "$old" account lookup --email ada@EXAMPLE.com
+    local status=0
+    "$old" account create --email ada@example.com 2>"$WORK/refusal" || status=$?
+    [ $status != 0 ]
+    prints IDENTIFIER_UNAVAILABLE cat "$WORK/refusal"
+    prints ada "$old" account list
+    "$old" account delete ada --reason left >/dev/null
+    prints PENDING_DELETION "$HOLDFAST_BIN" account get ada --output json
+    "$old" cluster status >/dev/null
+}
+
+# The lint `unreachable_pub` makes sure that only public items are declared `pub`. A macro adds a
+# function for each RPC.
+public_names() {
+    {
+        git grep -h --only-matching --extended-regexp \
+            '^ *pub ((async |const )?fn|struct|enum|trait|type|const|mod) \w+|^ *pub \w+:' \
+            "$@" -- crates/client/src | sed -E 's/^ *pub (async |const )?fn/fn/; s/^ *pub //'
+        git grep -h --only-matching --extended-regexp '^ *rpc \w+' "$@" -- proto/holdfast/v1 |
+            sed -E 's/^ *rpc (.)/fn \l\1/; s/[A-Z]/_\l&/g'
+    } | sort -u
+}
+
+part_rust() {
+    local released lost example built
+    released=$(public_names "$commit")
+    lost=$(comm -23 - <(public_names) <<<"$released")
+    [ -z "$lost" ] || { echo "the Rust client has lost: $lost" >&2; exit 1; }
+    example=$(git ls-tree -r --name-only "$commit" | grep 'examples/rust/sign_up.rs$') || return 0
+    take_released "$example"
+    # A package of its own would compile all dependencies again.
+    built=$(cargo build --quiet --workspace --bin holdfast --message-format json)
+    library() {
+        jq --raw-output --arg name "$1" 'select(.target.name == $name).filenames[0]' <<<"$built"
+    }
+    rustc --edition 2024 --extern "holdfast_client=$(library holdfast_client)" \
+        --extern "tokio=$(library madsim_tokio)" -L "$(dirname "$(library madsim_tokio)")" \
+        -o "$WORK/sign_up" "$WORK/$example"
+    start_node
+    "$WORK/sign_up" "$HOLDFAST_ENDPOINTS" ada@example.com
+    prints ada@example.com "$HOLDFAST_BIN" account lookup --email ada@example.com
+}
+
+# The release's defaults come first, as with `helm upgrade --reuse-values`.
+part_chart() {
+    local defaults=cluster/helm/holdfast/values.yaml values=tests/stories/kubernetes/values.yaml
+    take_released "$defaults" "$values"
+    for region in eu us; do
+        prints 'kind: StatefulSet' helm template accounts cluster/helm/holdfast \
+            --values "$WORK/$defaults" --values "$WORK/$values" --set "region=$region"
+    done
+}
+
+part_python() {
+    copy_todays clients/python proto
+    take_released clients/python/tests
+    cd "$WORK/clients/python"
+    [ -x "$WORK/venv/bin/pip" ] || python3 -m venv "$WORK/venv"
+    "$WORK/venv/bin/pip" install --quiet --disable-pip-version-check --constraint constraints.txt '.[dev]'
+    "$WORK/venv/bin/pytest" --quiet -p no:cacheprovider
+}
+
+part_typescript() {
+    local chosen=()
+    # This test counts which methods the library calls. It has used `Batch` since 0.4.0.
+    [ "$version" != 0.3.0 ] || chosen=(--test-name-pattern '^(?!concurrent calls share batches)')
+    copy_todays clients/typescript proto
+    take_released clients/typescript/test
+    cd "$WORK/clients/typescript"
+    npm ci --silent
+    npm run --silent build
+    node --test "${chosen[@]}" --test-reporter spec test/*.test.js
+}
+
+# The tests of the library, and the release's applications: Spring's sample, a real Keycloak and a
+# real Kafka. The sample gets today's version of the starter, which is all that an upgrade changes.
+part_java() {
+    local today tests=(OneNodeTest ItemsTest EditsTest LoginServiceTest RealmItemsTest MergeCheckTest
+        PasswordsTest StarterTest LoginsTest SessionsTest OwnBeansTest SampleIT KeycloakIT KafkaIT)
+    copy_todays clients/java integrations benches/ycsb examples proto docs README.md
+    take_released {clients/java/testing,integrations/{kafka,keycloak,passwords,spring}}/src/test examples/spring_login
+    cd "$WORK"
+    rm -rf {clients/java,integrations}/*/target/{*-reports,test-classes}
+    today=$("$HOLDFAST_BIN" --version | cut -d' ' -f2)
+    [ ! -e examples/spring_login ] || sed -i "s|<version>$version<|<version>$today<|" examples/spring_login/pom.xml
+    mvn --batch-mode --quiet --file clients/java --projects '!:ycsb' --activate-profiles servers -Dcheckstyle.skip \
+        -Dtest="$(printf '%s\n' "${tests[@]}" | grep 'Test$' | paste -sd,)" -Dsurefire.failIfNoSpecifiedTests=false \
+        -Dit.test="$(printf '%s\n' "${tests[@]}" | grep 'IT$' | paste -sd,)" -Dfailsafe.failIfNoSpecifiedTests=false \
+        verify
+    for test in "${tests[@]}"; do
+        [ -z "$(find clients/java integrations -name "$test.java")" ] ||
+            grep --recursive --no-filename --include "*.$test.txt" 'Tests run: [1-9].*Skipped: 0' clients/java integrations ||
+            { echo "$test has not run" >&2; exit 1; }
+    done
+}
+
+mkdir -p "$WORK"
+"part_$part"
