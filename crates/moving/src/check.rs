@@ -22,7 +22,7 @@ use crate::session::Session;
 use crate::view::{self, Columns, User, View};
 use crate::{Attempt, Move, Progress, catalog, encoding, once, problems, realm, timeline, told};
 
-/// What `docs/sizing.md` and `docs/performance.md` give for a realistic account.
+/// Estimates for a realistic account. `docs/performance.md` has measurements.
 const ACCOUNT_BYTES: u64 = 704;
 const USERS_PER_SECOND: u32 = 5_000;
 
