@@ -105,7 +105,7 @@ part_chart() {
 }
 
 part_python() {
-    copy_todays clients/python proto
+    copy_todays clients/python proto LICENSE
     take_released clients/python/tests
     cd "$WORK/clients/python"
     [ -x "$WORK/venv/bin/pip" ] || python3 -m venv "$WORK/venv"
@@ -117,7 +117,7 @@ part_typescript() {
     local chosen=()
     # This test counts which methods the library calls. It has used `Batch` since 0.4.0.
     [ "$version" != 0.3.0 ] || chosen=(--test-name-pattern '^(?!concurrent calls share batches)')
-    copy_todays clients/typescript proto
+    copy_todays clients/typescript proto LICENSE
     take_released clients/typescript/test
     cd "$WORK/clients/typescript"
     npm ci --silent
@@ -130,7 +130,7 @@ part_typescript() {
 part_java() {
     local today tests=(OneNodeTest ItemsTest EditsTest LoginServiceTest RealmItemsTest MergeCheckTest
         PasswordsTest StarterTest LoginsTest SessionsTest OwnBeansTest SampleIT KeycloakIT KafkaIT)
-    copy_todays clients/java integrations benches/ycsb examples proto docs README.md
+    copy_todays clients/java integrations benches/ycsb examples proto docs README.md LICENSE
     take_released {clients/java/testing,integrations/{kafka,keycloak,passwords,spring}}/src/test examples/spring_login
     cd "$WORK"
     rm -rf {clients/java,integrations}/*/target/{*-reports,test-classes}
