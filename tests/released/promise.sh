@@ -108,6 +108,8 @@ part_python() {
     copy_todays clients/python proto LICENSE
     take_released clients/python/tests
     cd "$WORK/clients/python"
+    # The tests of 0.3.0 import a function of a private module, which has another name now.
+    [ "$version" != 0.3.0 ] || sed -i 's/import _new_request_id/import new_request_id as _new_request_id/' tests/test_client.py
     [ -x "$WORK/venv/bin/pip" ] || python3 -m venv "$WORK/venv"
     "$WORK/venv/bin/pip" install --quiet --disable-pip-version-check --constraint constraints.txt '.[dev]'
     "$WORK/venv/bin/pytest" --quiet -p no:cacheprovider
@@ -116,7 +118,8 @@ part_python() {
 part_typescript() {
     local chosen=()
     # This test counts which methods the library calls. It has used `Batch` since 0.4.0.
-    [ "$version" != 0.3.0 ] || chosen=(--test-name-pattern '^(?!concurrent calls share batches)')
+    # Node runs every test if the pattern matches the name of their parent, `<root>`.
+    [ "$version" != 0.3.0 ] || chosen=(--test-name-pattern '^(?!concurrent calls share batches|<root>)')
     copy_todays clients/typescript proto LICENSE
     take_released clients/typescript/test
     cd "$WORK/clients/typescript"
