@@ -11,10 +11,11 @@ version=$1 commit=$2 part=$3
 root=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 cd "$root"
 
-# Copies these paths of today's tree to $WORK. Build products stay, so that Maven compiles less.
+# Copies these paths of today's tree to $WORK, with those that every library's build needs. Build
+# products stay, so that Maven compiles less.
 copy_todays() {
     rsync --recursive --links --perms --checksum --delete --relative \
-        --exclude target --exclude node_modules --exclude dist "$@" "$WORK/"
+        --exclude target --exclude node_modules --exclude dist proto LICENSE "$@" "$WORK/"
 }
 
 # Replaces these paths in $WORK with those of the release. One that it lacks is only removed.
@@ -105,7 +106,7 @@ part_chart() {
 }
 
 part_python() {
-    copy_todays clients/python proto LICENSE
+    copy_todays clients/python
     take_released clients/python/tests
     cd "$WORK/clients/python"
     # The tests of 0.3.0 import a function of a private module, which has another name now.
@@ -120,7 +121,7 @@ part_typescript() {
     # This test counts which methods the library calls. It has used `Batch` since 0.4.0.
     # Node runs every test if the pattern matches the name of their parent, `<root>`.
     [ "$version" != 0.3.0 ] || chosen=(--test-name-pattern '^(?!concurrent calls share batches|<root>)')
-    copy_todays clients/typescript proto LICENSE
+    copy_todays clients/typescript
     take_released clients/typescript/test
     cd "$WORK/clients/typescript"
     npm ci --silent
@@ -133,7 +134,7 @@ part_typescript() {
 part_java() {
     local today tests=(OneNodeTest ItemsTest EditsTest LoginServiceTest RealmItemsTest MergeCheckTest
         PasswordsTest StarterTest LoginsTest SessionsTest OwnBeansTest SampleIT KeycloakIT KafkaIT)
-    copy_todays clients/java integrations benches/ycsb examples proto docs README.md LICENSE
+    copy_todays clients/java integrations benches/ycsb examples docs README.md
     take_released {clients/java/testing,integrations/{kafka,keycloak,passwords,spring}}/src/test examples/spring_login
     cd "$WORK"
     rm -rf {clients/java,integrations}/*/target/{*-reports,test-classes}
