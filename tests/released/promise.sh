@@ -106,14 +106,20 @@ part_chart() {
 }
 
 part_python() {
+    local chosen=()
     copy_todays clients/python
     take_released clients/python/tests
     cd "$WORK/clients/python"
-    # The tests of 0.3.0 import a function of a private module, which has another name now.
-    [ "$version" != 0.3.0 ] || sed -i 's/import _new_request_id/import new_request_id as _new_request_id/' tests/test_client.py
+    if [ "$version" = 0.3.0 ]; then
+        # These tests use two private names, which have moved.
+        sed -i -e 's/import _new_request_id/import new_request_id as _new_request_id/' \
+            -e 's/^    _gather,/    _turns as _gather,/' tests/test_client.py
+        # This test counts which methods the library calls. It has used `Batch` since 0.4.0.
+        chosen=(-k 'not test_concurrent_calls_share_batches')
+    fi
     [ -x "$WORK/venv/bin/pip" ] || python3 -m venv "$WORK/venv"
     "$WORK/venv/bin/pip" install --quiet --disable-pip-version-check --constraint constraints.txt '.[dev]'
-    "$WORK/venv/bin/pytest" --quiet -p no:cacheprovider
+    "$WORK/venv/bin/pytest" --quiet -p no:cacheprovider "${chosen[@]}"
 }
 
 part_typescript() {
