@@ -52,7 +52,7 @@ part_command() {
     prints ada "$old" account create --id ada --email Ada@example.com
     prints Lovelace "$old" account update ada --display-name Lovelace
     prints Lovelace "$old" account get ada
-    prints Lovelace "$old" account lookup --email ada@EXAMPLE.com
+    prints Lovelace "$old" account lookup email ada@EXAMPLE.com
     local status=0
     "$old" account create --email ada@example.com 2>"$WORK/refusal" || status=$?
     [ $status != 0 ]
@@ -92,7 +92,7 @@ part_rust() {
         -o "$WORK/sign_up" "$WORK/$example"
     start_node
     "$WORK/sign_up" "$HOLDFAST_ENDPOINTS" ada@example.com
-    prints ada@example.com "$HOLDFAST_BIN" account lookup --email ada@example.com
+    prints ada@example.com "$HOLDFAST_BIN" account lookup email ada@example.com
 }
 
 # The release's defaults come first, as with `helm upgrade --reuse-values`.
