@@ -41,6 +41,7 @@ import org.springframework.security.web.authentication.switchuser.SwitchUserFilt
 import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
@@ -175,7 +176,8 @@ public class Everything {
           .ifPresent(login -> logins.admit(login, Proof.totp(login.totps().get(0), step), in, out));
     }
 
-    @PostMapping("/open/json")
+    /** A get needs no session for its CSRF token, so it reaches this method during an outage. */
+    @RequestMapping("/open/json")
     void json(HttpServletRequest in, HttpServletResponse out) {
       logins.logIn(in.getParameter("username"), in.getParameter("password"), in, out);
     }

@@ -1,6 +1,7 @@
 package dev.holdfast;
 
 import io.grpc.Metadata;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicReference;
 
 /**
@@ -15,6 +16,10 @@ final class ClusterId {
 
   ClusterId(String configured) {
     id = new AtomicReference<>(configured.isEmpty() ? null : configured);
+  }
+
+  Optional<String> known() {
+    return Optional.ofNullable(id.get());
   }
 
   /** The headers with which a request begins. */

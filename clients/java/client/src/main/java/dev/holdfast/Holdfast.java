@@ -103,6 +103,11 @@ public final class Holdfast implements AutoCloseable {
     return new Holdfast(connection, Settings.segment("realm", id), options);
   }
 
+  /** The ID of this client's cluster, if it is configured or a node has answered with it. */
+  public Optional<String> clusterId() {
+    return connection.cluster.known();
+  }
+
   /** The realm as requests name it, such as {@code realms/default}. */
   public String realmName() {
     return "realms/" + realm;

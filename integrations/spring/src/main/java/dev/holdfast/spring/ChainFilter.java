@@ -14,6 +14,7 @@ import java.util.function.Supplier;
 import org.springframework.context.ApplicationContext;
 import org.springframework.core.NestedExceptionUtils;
 import org.springframework.security.authentication.AuthenticationManager;
+import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.event.InteractiveAuthenticationSuccessEvent;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
 import org.springframework.security.core.Authentication;
@@ -107,6 +108,8 @@ final class ChainFilter implements Filter {
     } catch (PendingLogin.Needed needed) {
       needed.store(request, asksToBeRemembered(request));
       return false;
+    } catch (InternalAuthenticationServiceException failed) {
+      throw CurrentRequest.get().forController(failed);
     }
   }
 

@@ -38,6 +38,19 @@ final class CurrentRequest {
     return outage != null;
   }
 
+  /**
+   * What a controller gets if a login could not be checked. Spring would take an {@code
+   * AuthenticationException} for a refusal, even as a cause.
+   */
+  RuntimeException forController(RuntimeException unchecked) {
+    if (outage != null) {
+      return outage;
+    }
+    var failure = new IllegalStateException(unchecked.getMessage());
+    failure.addSuppressed(unchecked);
+    return failure;
+  }
+
   /** Fails at once after an outage, because Spring asks for the session again and again. */
   <T> T call(Supplier<T> calls) {
     if (outage != null) {

@@ -15,6 +15,7 @@ import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationContextAware;
 import org.springframework.security.access.AccessDeniedException;
 import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.event.AuthenticationSuccessEvent;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
@@ -152,8 +153,12 @@ public final class HoldfastLogins implements ApplicationContextAware {
       String collection = admissions.get().properties().session().collection();
       credentials = credentials.keeping(holdfast.sessions(collection), session.getId());
     }
-    new PasswordProvider(admissions.get(), false)
-        .change(credentials, user.getUsername(), oldPassword, newPassword);
+    try {
+      new PasswordProvider(admissions.get(), false)
+          .change(credentials, user.getUsername(), oldPassword, newPassword);
+    } catch (InternalAuthenticationServiceException failed) {
+      throw CurrentRequest.get().forController(failed);
+    }
     if (session != null) {
       // Whoever knew the old password may also have a copy of this cookie.
       chain.renewCookie(request);

@@ -25,6 +25,9 @@ import org.springframework.session.MapSession;
  * <p>An item belongs to the account that has logged in, or else to the realm. Only the first save
  * or a login creates it, with the principal's stamp. Every other save needs the item's etag, so
  * none brings back a session that has ended.
+ *
+ * <p>A restore ends no item of the realm, but it makes a cluster with a new ID. So a login in such
+ * an item counts only in the cluster that has stored it.
  */
 final class HoldfastSessions implements FindByIndexNameSessionRepository<HoldfastSession> {
   /** The reasons that mean that the account's sessions have ended since the stamp was read. */
@@ -94,11 +97,17 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     if (found == null) {
       return null;
     }
-    MapSession values;
+    SessionCodec.Decoded decoded;
     try {
-      values = codec.decode(id, found.data()).values();
+      decoded = codec.decode(id, found.data());
     } catch (IOException unreadable) {
       LOG.log(Level.WARNING, "cannot read a session of " + found.owner() + ": " + unreadable);
+      return null;
+    }
+    MapSession values = decoded.values();
+    if (found.owner().equals(REALM)
+        && SessionLogins.allOf(values).findAny().isPresent()
+        && decoded.revision() != collections.clusterMark()) {
       return null;
     }
     List<HoldfastUser> users =
@@ -186,6 +195,10 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
         || session.needsExtension();
   }
 
+  private byte[] encode(HoldfastSession session) {
+    return codec.encode(session, collections.clusterMark());
+  }
+
   private void write(HoldfastSession session) {
     Stored old = session.stored();
     String key = SessionKeys.of(session.getId());
@@ -210,9 +223,9 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
       }
       // A new ID needs no stamp. That of the principal is outdated after a change of the password.
       String stamp = keepsOwner ? "" : person.map(HoldfastUser::stamp).orElse("");
-      write.put(items.withSessionStamp(stamp), owner, key, codec.encode(session, 0));
+      write.put(items.withSessionStamp(stamp), owner, key, encode(session));
     } else if (session.isChanged()) {
-      write.replace(items.ifMatch(old.etag()), owner, key, codec.encode(session, 0));
+      write.replace(items.ifMatch(old.etag()), owner, key, encode(session));
     } else {
       write.touch(items.ifMatch(old.etag()), owner, key, ttl);
     }

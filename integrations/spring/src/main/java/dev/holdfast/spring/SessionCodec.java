@@ -88,7 +88,10 @@ final class SessionCodec {
               "dev.holdfast.spring.",
               "HoldfastUser HoldfastOAuth2User HoldfastOidcUser PendingLogin"));
 
-  /** The revision is that of the last check for undone merges, or 0. */
+  /**
+   * The revision is that of the last check for undone merges, or 0. {@link HoldfastSessions} needs
+   * none, and stores the {@link SessionCollections#clusterMark} in its place.
+   */
   record Decoded(MapSession values, long revision) {}
 
   private record OfClass(

@@ -8,6 +8,7 @@ import dev.holdfast.v1.ItemServiceGrpc;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Locale;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.stream.Stream;
@@ -39,6 +40,16 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
   Items of(String owner) {
     return holdfast.items(
         owner.equals(REALM) ? properties.guestCollection() : properties.collection());
+  }
+
+  /** A hash of the cluster's ID. A configured ID may be spelt differently in each instance. */
+  long clusterMark() {
+    if (holdfast.clusterId().isEmpty()) {
+      // Any answer has the ID.
+      find(unusedName());
+    }
+    String id = holdfast.clusterId().orElseThrow().toLowerCase(Locale.ROOT).replace("-", "");
+    return Long.parseUnsignedLong(SessionKeys.hashOf(id), 0, 16, 16);
   }
 
   /** Reads both collections at one moment, so it also finds a session that a login is moving. */

@@ -226,9 +226,13 @@ class SetUpTest extends WithNode {
         known.cookies.put("SESSION", new HttpCookie("SESSION", "YW55"));
         site.device().get("/open/calls");
         List<String> answers =
-            List.of(known.who(), site.device().get("/login"), site.device().get("/open/cart"));
+            List.of(
+                known.who(),
+                site.device().get("/login"),
+                site.device().get("/open/cart"),
+                site.device().get("/open/json?username=ada&password=any"));
         assertThat(answers).containsOnly("status 503");
-        assertEquals("3", site.device().get("/open/calls"));
+        assertEquals("4", site.device().get("/open/calls"));
       }
     }
   }

@@ -4,6 +4,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
+import dev.holdfast.Holdfast;
+import dev.holdfast.Items;
+import dev.holdfast.junit.TestNode;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -26,12 +29,7 @@ class StoredLoginsTest extends WithNode {
   @BeforeEach
   void open() throws Exception {
     withLogins(List.of());
-    var properties = new HoldfastProperties.Sessions(true, "logins", "", false, List.of());
-    sessions =
-        new HoldfastSessions(
-            new SessionCollections(holdfast, properties),
-            Duration.ofHours(1),
-            getClass().getClassLoader());
+    sessions = repository(holdfast, "logins");
   }
 
   @ParameterizedTest
@@ -124,6 +122,34 @@ class StoredLoginsTest extends WithNode {
     holdfast.items("logins_guests").put("-", session.stored().key(), stored);
     holdfast.accounts().restrict("ada", "fraud");
     assertNull(sessions.findById(session.getId()));
+  }
+
+  @Test
+  void anotherClusterWithTheSameItemsHasTheCartsButNoLoginsOfStaff() throws Exception {
+    HoldfastSession cart = sessions.createSession();
+    sessions.save(cart);
+    var staff = save(sessions.createSession(), new TestingAuthenticationToken("boss", ""));
+    assertNotNull(sessions.findById(staff.getId()));
+    Items guests = holdfast.items("logins_guests");
+    try (TestNode restored = new TestNode();
+        Holdfast client = restored.settings().connect()) {
+      prepare(client, restored);
+      for (HoldfastSession session : List.of(cart, staff)) {
+        String key = session.stored().key();
+        client.items("sessions_guests").put("-", key, guests.get("-", key).orElseThrow().data());
+      }
+      HoldfastSessions later = repository(client, "sessions");
+      assertNotNull(later.findById(cart.getId()));
+      assertNull(later.findById(staff.getId()));
+    }
+  }
+
+  private HoldfastSessions repository(Holdfast client, String collection) {
+    var properties = new HoldfastProperties.Sessions(true, collection, "", false, List.of());
+    return new HoldfastSessions(
+        new SessionCollections(client, properties),
+        Duration.ofHours(1),
+        getClass().getClassLoader());
   }
 
   private Authentication account(String id) {
