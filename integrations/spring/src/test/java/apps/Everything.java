@@ -41,7 +41,6 @@ import org.springframework.security.web.authentication.switchuser.SwitchUserFilt
 import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PostMapping;
-import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
@@ -176,10 +175,19 @@ public class Everything {
           .ifPresent(login -> logins.admit(login, Proof.totp(login.totps().get(0), step), in, out));
     }
 
-    /** A get needs no session for its CSRF token, so it reaches this method during an outage. */
-    @RequestMapping("/open/json")
+    @PostMapping("/open/json")
     void json(HttpServletRequest in, HttpServletResponse out) {
       logins.logIn(in.getParameter("username"), in.getParameter("password"), in, out);
+    }
+
+    /** A get needs no session for its CSRF token, so it reaches this method during an outage. */
+    @GetMapping("/open/guess")
+    String guess(HttpServletRequest in, HttpServletResponse out) {
+      try {
+        return String.valueOf(logins.logIn("ada@example.com", "guess", in, out));
+      } catch (AuthenticationException refused) {
+        return "wrong password";
+      }
     }
 
     @PostMapping("/open/welcome")

@@ -230,7 +230,7 @@ class SetUpTest extends WithNode {
                 known.who(),
                 site.device().get("/login"),
                 site.device().get("/open/cart"),
-                site.device().get("/open/json?username=ada&password=any"));
+                site.device().get("/open/guess"));
         assertThat(answers).containsOnly("status 503");
         assertEquals("4", site.device().get("/open/calls"));
       }
