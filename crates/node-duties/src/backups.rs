@@ -89,6 +89,8 @@ struct State {
     end: Option<LogFile>,
     /// Why this node could not look at the archive or continue it the last time.
     log_problem: Option<Problem>,
+    /// Whether another node archives the log with another key.
+    has_other_key: bool,
     /// Why this node could not make a full backup the last time.
     full_problem: Option<String>,
     /// Why expired backups are still there.
@@ -278,6 +280,13 @@ pub fn condition(backups: &Backups) -> Option<Condition> {
     } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
         // Other nodes may hide this until it is this node's turn.
         found.push(why.to_string());
+    }
+    if state.has_other_key {
+        found.push(
+            "another node archives the log with another backup.key_file, so no single key restores the cluster; \
+             keep both keys, and give all nodes the same"
+                .into(),
+        );
     }
     if let Some(why) = &state.full_problem {
         found.push(format!("the last full backup failed: {why}"));

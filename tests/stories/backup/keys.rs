@@ -99,6 +99,32 @@ async fn scheduled_backups_survive_a_killed_one_and_a_change_of_the_key() {
     restore_with_a_warning(place, &key_line).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_with_different_keys_raise_an_alarm_until_they_have_the_same() {
+    let (folder, keys) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (place, common) = (folder.path(), write_key(&keys.path().join("common"), "1"));
+    let mut cluster = Cluster::start_with(Options {
+        extra: format!("[backup]\nplace = {place:?}\nlog_interval_seconds = 1\nkey_file = {common:?}\n"),
+        ..Options::default()
+    })
+    .await;
+    let own = write_key(&keys.path().join("own"), "2");
+    cluster.kill(3);
+    let config = fs::read_to_string(cluster.config_path(3)).unwrap();
+    fs::write(cluster.config_path(3), config.replace(&common, &own)).unwrap();
+    cluster.spawn(3);
+
+    let has_alarm = async || {
+        cli::run(&cluster, &["account", "create"]).await;
+        let status = cli::run(&cluster, &["cluster", "status", "--output", "json"]).await;
+        assert!(status.stdout.contains("members"), "{}", status.stderr);
+        status.stdout.contains("with another backup.key_file")
+    };
+    eventually("the alarm is raised", async || has_alarm().await).await;
+    write_key(Path::new(&own), "1");
+    eventually("the alarm ends", async || !has_alarm().await).await;
+}
+
 /// The key of a new node may be meant only for its own backups, so the restore only warns.
 async fn restore_with_a_warning(place: &str, key_line: &str) {
     let new = Cluster::lay_out(Options {

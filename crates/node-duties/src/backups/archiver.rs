@@ -87,6 +87,8 @@ struct Archiver<'c> {
     is_mine: bool,
     /// How many times in a row this node found that no other node had continued the archive.
     quiet_looks: u32,
+    /// How many new files in a row had another key than this node's.
+    files_with_other_key: u32,
 }
 
 impl<'c> Archiver<'c> {
@@ -101,6 +103,7 @@ impl<'c> Archiver<'c> {
             end: None,
             is_mine: false,
             quiet_looks: 0,
+            files_with_other_key: 0,
         }
     }
 
@@ -220,18 +223,28 @@ impl<'c> Archiver<'c> {
     }
 
     /// Checks that this node could continue the archive, also if it is not its turn.
-    async fn check_key(&self) -> Result<(), Problem> {
-        let has_key = present_key(self.section)?.is_some();
-        let Some(end) = self.end.as_ref().filter(|_| !has_key && !self.is_mine) else {
-            return Ok(());
+    async fn check_key(&mut self) -> Result<(), Problem> {
+        let key = present_key(self.section)?;
+        let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {
+            None => None,
+            Some(end) => match self.archive.encryption(end).await {
+                // The file is deleted once a full backup has its entries.
+                Err(BackupError::DamagedLog { .. }) => None,
+                Err(error) if error.is_of_one_backup() => None,
+                read => read?,
+            },
         };
-        match self.archive.encryption(end).await {
-            Ok(Some(_)) => Err(Problem::NoKey),
-            // The file is deleted once a full backup has its entries.
-            Ok(None) | Err(BackupError::DamagedLog { .. }) => Ok(()),
-            Err(error) if error.is_of_one_backup() => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        let Some(key) = key else {
+            return encryption.map_or(Ok(()), |_| Err(Problem::NoKey));
+        };
+        let fingerprint = encryption.and_then(|one| one.key_fingerprint);
+        self.files_with_other_key = match fingerprint.is_some_and(|one| one != key.fingerprint()) {
+            true => self.files_with_other_key + u32::from(self.quiet_looks == 0),
+            false => 0,
+        };
+        // One such file is usual after a change of the key.
+        self.backups.archive.lock().has_other_key = self.files_with_other_key > 1;
+        Ok(())
     }
 
     fn note_end(&self) {
