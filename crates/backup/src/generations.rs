@@ -52,7 +52,8 @@ pub struct Descent {
     pub from: String,
     /// Where that state was read. `None`: from a node.
     pub from_place: Option<String>,
-    /// The last log entry of that state.
+    /// The last log entry of that state when the fence was raised. The newest state also gets what
+    /// was archived after that.
     pub log_index: u64,
     /// The term of that entry. The new cluster's own entries have later ones.
     pub log_term: u64,

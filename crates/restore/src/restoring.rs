@@ -31,11 +31,11 @@ mod trail;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, Descent, Fence, Known, Later, Obstacle};
+use holdfast_backup::{BackupError, Chosen, Descent, Fence, Known, Later, Obstacle};
 use holdfast_consensus::{Amending, LogPosition, Restored, found_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
-use holdfast_storage::engine::{Engine, View};
+use holdfast_storage::engine::Engine;
 use holdfast_types::{Feature, ShardId};
 
 use self::changes::Reading;
@@ -48,7 +48,7 @@ use self::secrets::Secrets;
 pub use self::secrets::open_keys;
 pub use self::trail::Author;
 use crate::erasing::{Erasing, Rescue};
-use crate::restore;
+use crate::restore::{self, Reach, RestoreStep, restore};
 
 pub(crate) const SHARD: ShardId = ShardId(0);
 
@@ -91,11 +91,11 @@ impl Restore<'_> {
         engine: Arc<dyn Engine>,
         around: &mut dyn Surroundings,
     ) -> Result<Report, BackupError> {
-        let copied = Box::pin(self.copy(engine, around)).await?;
-        let view: Arc<dyn View> = copied.engine.view().into();
-        let mut reading = Reading::after(&self.asked, (view.clone(), copied.state.clone(), copied.position));
+        let mut copied = Box::pin(self.copy(engine, around)).await?;
+        Box::pin(self.catch_up(&mut copied, around)).await?;
+        let mut reading = self.reading(&copied);
         Box::pin(reading.go_on(around)).await?;
-        let judged = Box::pin(self.judge(&view, &reading, around)).await?;
+        let judged = Box::pin(self.judge(&reading, around)).await?;
         let descent = self.asked.descent(
             copied.position,
             copied.state.stamp.millis(),
@@ -116,14 +116,21 @@ impl Restore<'_> {
         reached!("restore.fence-raised");
         let rest = async {
             let last_writes = fence.await_last_writes(|text| around.note(text)).await?;
+            if Box::pin(self.catch_up(&mut copied, around)).await? {
+                reading = self.reading(&copied);
+            }
             reading.unknown.extend(last_writes.warnings);
             reading.fenced = last_writes.confirmed;
-            Box::pin(self.asked.complete_old_place(&*view, &copied.state, around)).await?;
+            Box::pin(
+                self.asked
+                    .complete_old_place(&*reading.view, &copied.state, around),
+            )
+            .await?;
             let mut judged = judged;
             if !planted!("last-erasures-not-read") {
                 drop(judged);
                 Box::pin(reading.go_on(around)).await?;
-                judged = Box::pin(self.judge(&view, &reading, around)).await?;
+                judged = Box::pin(self.judge(&reading, around)).await?;
             }
             Box::pin(self.finish(copied, judged, reading, descent, around)).await
         };
@@ -155,7 +162,17 @@ impl Restore<'_> {
                 is_proven: true,
             });
         };
-        let (keys, step) = (&self.asked.kin.keys, |step| around.step(step));
+        self.replay(chosen, engine, |step| around.step(step)).await
+    }
+
+    /// Continues where an earlier call has ended.
+    async fn replay(
+        &self,
+        chosen: &Chosen,
+        engine: Arc<dyn Engine>,
+        step: impl FnMut(RestoreStep),
+    ) -> Result<Copied, BackupError> {
+        let keys = &self.asked.kin.keys;
         let replayed = restore(
             &chosen.place,
             &chosen.manifest,
@@ -174,14 +191,37 @@ impl Restore<'_> {
         })
     }
 
+    /// Keeps the newest state the newest, because the archive can grow during the copy and during
+    /// the wait at the fence. Returns whether it has grown.
+    async fn catch_up(
+        &self,
+        copied: &mut Copied,
+        around: &mut dyn Surroundings,
+    ) -> Result<bool, BackupError> {
+        let Some(chosen) = self.asked.origin.newest() else {
+            return Ok(false);
+        };
+        if Reach::of(chosen, &self.asked.kin.keys).await?.index <= copied.position.index {
+            return Ok(false);
+        }
+        around.note("applying the log that was archived during this restore".into());
+        copied.restored = None;
+        *copied = self.replay(chosen, copied.engine.clone(), drop).await?;
+        Ok(true)
+    }
+
+    fn reading(&self, copied: &Copied) -> Reading<'_> {
+        let view = copied.engine.view().into();
+        Reading::after(&self.asked, (view, copied.state.clone(), copied.position))
+    }
+
     /// Reads the ledgers, and refuses if in doubt.
     async fn judge(
         &self,
-        view: &Arc<dyn View>,
         reading: &Reading<'_>,
         around: &mut dyn Surroundings,
     ) -> Result<Judged, BackupError> {
-        let order = self.asked.order;
+        let (order, view) = (self.asked.order, &reading.view);
         let mut later = self.asked.ledgers(Known::All, &**view).await?;
         let mut spared = order.spared.clone();
         let (kept, rescues) = order.sparing.amend(view, reading.trail(), &mut later)?;

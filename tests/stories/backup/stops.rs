@@ -196,6 +196,38 @@ async fn what_a_stop_could_not_archive_is_read_from_directories() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_newest_state_has_all_that_was_acknowledged_until_the_fence() {
+    let site = Site::new();
+    let old = site.production("place", &["ann"]).await;
+    let (client, call) = (old.client(), CallOptions::deadline(LEADER_LIMIT));
+    let write_until_the_fence = async {
+        let mut ids = Vec::new();
+        loop {
+            let id = format!("p{}", ids.len());
+            let create = api::create(&id, &format!("{id}@example.com"), &api::request_id());
+            if let Err(error) = Box::pin(client.create_account(create, &call)).await {
+                assert!(error.to_string().contains("has replaced this one"), "{error}");
+                break ids;
+            }
+            ids.push(id);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let mut new = site.lay_out("second");
+    let restore = format!(
+        "backup restore place --config new.toml --replace --fence {}",
+        old.cluster_id
+    );
+    let (ids, said) = tokio::join!(write_until_the_fence, site.ok(&new, &restore));
+    assert!(said.starts_with("the end is complete"), "{said}");
+
+    start(&mut new).await;
+    let last = ids.last().unwrap();
+    assert_eq!(site.fates(&new, &[last]).await, ["active -"]);
+    site.ok(&new, "account create --id after").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_repeats_what_was_archived_only_after_the_replacement() {
     let site = Site::new();
     let mut old = site.production("place", &["ann", "bob", "cy", "dee"]).await;

@@ -23,8 +23,10 @@ use crate::erasing::Erasing;
 pub(super) struct Reading<'a> {
     asked: &'a Asked<'a>,
     /// The state, without any repetitions.
-    view: Arc<dyn View>,
+    pub(super) view: Arc<dyn View>,
     since: Millis,
+    /// The last entry of the state, if it is wanted as the newest.
+    newest_index: Option<u64>,
     /// That of the state's cluster is the first.
     logs: Vec<Log<'a>>,
     /// The logs of the other clusters that count. Only [`Reading::finish`] finds them.
@@ -63,6 +65,7 @@ impl<'a> Reading<'a> {
             asked,
             view,
             since,
+            newest_index: asked.origin.newest().map(|_| position.index),
             logs,
             relatives: Vec::new(),
             starts,
@@ -241,7 +244,8 @@ impl<'a> Reading<'a> {
             let Some(life) = Life::find(&self.asked.kin.places, id).await? else {
                 continue;
             };
-            let has_stop = life.stop().is_some_and(|stop| stop.log_index <= log.last_index());
+            let reached = self.newest_index.unwrap_or(log.last_index());
+            let has_stop = life.stop().is_some_and(|stop| stop.log_index <= reached);
             // A successor whose place is lost may have gone on.
             let is_read = log.is_archived && log.flaws.is_empty() && self.asked.kin.gaps.is_empty();
             return Ok(Ending {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_backup::{BackupError, Chosen, Key};
-use holdfast_consensus::{NewCluster, Survivor};
+use holdfast_consensus::{Moment, NewCluster, Survivor};
 use holdfast_keys::RootKeys;
 use holdfast_storage::engine::{Engine, View};
 use holdfast_types::{Actor, Millis};
@@ -114,6 +114,14 @@ impl Origin {
             cluster_id: survivor.cluster_id.to_string(),
             survivor,
             view: engine.view().into(),
+        }
+    }
+
+    /// The backup, if all of the archived log is to continue it.
+    pub(super) fn newest(&self) -> Option<&Chosen> {
+        match self {
+            Origin::Backup(chosen) if chosen.until == Some(Moment::Newest) => Some(chosen),
+            _ => None,
         }
     }
 
