@@ -39,6 +39,9 @@ pub enum StartError {
         /// The newest this build knows.
         known: u32,
     },
+    /// The upgrade to a newer release is final.
+    #[error("{0}. The data is intact, so keep this directory")]
+    NewerLevel(String),
     /// A restore into the directory was interrupted.
     #[error(
         "the restore or the load into this data directory was not completed; run `holdfast backup restore`, \

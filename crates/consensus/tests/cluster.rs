@@ -329,6 +329,24 @@ async fn a_failed_sync_stops_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_state_of_a_newer_release_is_not_called_damaged() {
+    let engine: Arc<dyn Engine> = Arc::new(Node::new(1).disk.open().unwrap());
+    let state = holdfast_machine::State {
+        feature_level: holdfast_machine::FEATURE_LEVEL + 1,
+        ..holdfast_machine::State::new(holdfast_types::ShardId(0))
+    };
+    let mut batch = holdfast_storage::engine::Batch::default();
+    let key = holdfast_machine::layout::state_key(state.shard);
+    batch.put(holdfast_types::Family::Meta, key, state.encode());
+    engine.write(batch).unwrap();
+    let fatal = FatalSink::new();
+    let writer = LogWriter::start(engine.clone(), fatal.clone());
+    let started = Group::start(ConsensusConfig::new(CLUSTER, 1), engine, writer, fatal).await;
+    let error = started.unwrap_err().to_string();
+    assert!(error.ends_with("keep this directory"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_and_peers_of_other_clusters_are_refused() {
     let mut node = Node::new(1);
     node.start(defaults).await;

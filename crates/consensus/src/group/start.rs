@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use holdfast_machine::ApplyError;
 use holdfast_markers::reached;
-use holdfast_storage::engine::Engine;
+use holdfast_storage::engine::{Engine, EngineError};
 use openraft::SnapshotPolicy;
 use openraft::storage::RaftLogStorage;
 use tracing::Instrument;
@@ -95,7 +96,10 @@ impl Stored {
 }
 
 fn damaged(error: std::io::Error) -> StartError {
-    StartError::Damaged(error.to_string())
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(ApplyError::<EngineError>::FeatureLevel { .. }) => StartError::NewerLevel(error.to_string()),
+        _ => StartError::Damaged(error.to_string()),
+    }
 }
 
 /// Starts Raft. A panic in any of its tasks is reported.
