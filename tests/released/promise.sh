@@ -82,7 +82,8 @@ part_rust() {
     [ -z "$lost" ] || { echo "the Rust client has lost: $lost" >&2; exit 1; }
     example=$(git ls-tree -r --name-only "$commit" | grep 'examples/rust/sign_up.rs$') || return 0
     take_released "$example"
-    # A package of its own would compile all dependencies again.
+    # A package of its own would compile all dependencies again. So would these variables of xtask.
+    unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}"
     built=$(cargo build --quiet --workspace --bin holdfast --message-format json)
     library() {
         jq --raw-output --arg name "$1" 'select(.target.name == $name).filenames[0]' <<<"$built"
