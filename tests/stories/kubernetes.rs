@@ -363,6 +363,12 @@ fn an_issuer_makes_a_new_revision_that_admits_no_unknown_caller() {
     ] {
         assert!(config.contains(line), "{config}");
     }
+    let one_of_two = helm.render(
+        "template",
+        &format!("{issuer},config.tls.require_client_cert=false"),
+    );
+    let config = text(&named(&one_of_two, "ConfigMap", "holdfast-a")["data"]["node.toml"]);
+    assert!(config.contains("require_identity = true"), "{config}");
 }
 
 #[test]

@@ -53,7 +53,7 @@ adds its id and its host through the environment.
     "token_file" "/etc/holdfast/kubernetes-token") -}}
 {{- end -}}
 {{- /* The chart's default would refuse a token's caller at the handshake. */ -}}
-{{- if and $issuers $sections.tls.require_client_cert (not (hasKey $sections.tls "require_identity")) -}}
+{{- if and $issuers (not (hasKey $sections.tls "require_identity")) -}}
   {{- $_ := set (set $sections.tls "require_client_cert" false) "require_identity" true -}}
 {{- end -}}
 {{- /* toToml would write the numbers of a values file as fractions. */ -}}
@@ -68,7 +68,7 @@ adds its id and its host through the environment.
   {{- range $name, $value := . }}
     {{- if kindIs "map" $value }}
       {{- range $claim, $wanted := $value }}
-{{ $name }}.{{ toJson $claim }} = {{ toString $wanted | toJson }}
+{{ $name }}.{{ toJson $claim }} = {{ kindIs "string" $wanted | ternary $wanted (toJson $wanted) | toJson }}
       {{- end }}
     {{- else }}
 {{ $name }} = {{ toJson $value }}
