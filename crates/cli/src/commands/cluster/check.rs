@@ -14,7 +14,8 @@ use crate::terminal::output;
 
 /// Check that all members run on the given hosts, before other hosts are taken away.
 ///
-/// Exits with code 4 if a member runs elsewhere, or if this is another cluster. Changes nothing.
+/// Exits with code 4 if a member runs elsewhere, if this is another cluster, or if its upgrade to a
+/// later release is final. Changes nothing.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// The hosts that remain, as in the members' peer addresses.
@@ -38,6 +39,8 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         let why = format!("the running cluster is {}, not {id}", other.cluster_id);
         return Err(Failure::new(Exit::Conflict, why));
     }
+    // This is the chart's only check of a rollback to a revision without a rollout.
+    super::upgrade::next::require_own_level(&found)?;
     // Without a leader, the nodes that respond may all have missed a new member.
     if !super::status::led(&found) {
         let why = "the members are not known, because no node that responds has a leader";

@@ -8,7 +8,6 @@ mod tests;
 
 use clap::Args;
 use holdfast_client::v1;
-use holdfast_node::FEATURE_LEVEL;
 
 use super::kubernetes::{Pod, wait};
 use crate::commands::cluster::membership::members;
@@ -131,12 +130,7 @@ impl View {
 
     /// The next step before Helm changes the stateful sets. `claimed`: the pods that have a claim.
     pub(super) fn prepare(&self, layout: &Layout, claimed: &[String]) -> Result<Action, Failure> {
-        let statuses = self.found.iter().filter_map(|found| found.status.as_ref().ok());
-        let shards: Vec<_> = statuses.flat_map(|status| &status.shards).collect();
-        if shards.iter().any(|shard| shard.feature_level > FEATURE_LEVEL) {
-            let why = "the upgrade to a later release is final, so this image cannot read the data";
-            return Err(Failure::new(Exit::Conflict, why));
-        }
+        next::require_own_level(&self.found)?;
         // Without a leader, such a claim may be what the cluster needs to get one.
         if let Some(leader) = next::leader(&self.found) {
             let is_new =

@@ -7,6 +7,7 @@ use prost_types::Timestamp;
 use super::super::nodes::Found;
 use super::super::status::{hears_quorum, is_recent};
 use crate::commands::cluster::membership;
+use crate::terminal::exit::{Exit, Failure};
 
 /// How many log entries a node may be behind while another one restarts.
 const BEHIND_MAX: u64 = 1_000;
@@ -80,6 +81,17 @@ pub(in crate::commands::cluster) fn leader(found: &[Found]) -> Option<&v1::Shard
     shards.find(|shard| shard.role() == v1::ReplicaRole::Leader && hears_quorum(shard))
 }
 
+/// Fails if a node with this program could not start in the cluster.
+pub(in crate::commands::cluster) fn require_own_level(found: &[Found]) -> Result<(), Failure> {
+    let statuses = found.iter().filter_map(|found| found.status.as_ref().ok());
+    let mut shards = statuses.flat_map(|status| &status.shards);
+    if shards.any(|shard| shard.feature_level > FEATURE_LEVEL) {
+        let why = "the upgrade to a later release is final, so this image cannot read the data";
+        return Err(Failure::new(Exit::Conflict, why));
+    }
+    Ok(())
+}
+
 /// The newest release that a node runs.
 pub(super) fn newest(found: &[Found]) -> Release {
     let releases = found.iter().filter_map(|found| node_of(found).map(Release::of));
@@ -139,6 +151,9 @@ pub(in crate::commands::cluster) fn step(found: &[Found], due: &Due) -> Step {
     let next = due_nodes
         .iter()
         .find(|(_, node_id, _)| all_others_serve(*node_id));
+    if let Some(why) = next.and(found.iter().find_map(|one| issuer_trouble(one, due))) {
+        return Step::Wait(why);
+    }
     match (next, troubles.into_iter().next()) {
         (Some((_, node_id, found)), _) => Step::Restart {
             node_id: *node_id,
@@ -170,6 +185,18 @@ fn key_trouble(node: &v1::NodeStatus, due: &Due) -> Option<String> {
             node.node_id, privacy.key_problem
         )
     })
+}
+
+/// A node forgets an issuer's keys at its restart. The first restart may bring the settings that
+/// mend the trouble, so only a node that has had its turn stops the others.
+fn issuer_trouble(found: &Found, due: &Due) -> Option<String> {
+    let node = node_of(found).filter(|node| !due.includes(node))?;
+    let mut alarms = node.alarms.iter();
+    let alarm = alarms.find(|alarm| alarm.kind() == v1::AlarmKind::IssuerKeysUnreadable)?;
+    Some(format!(
+        "node {} may refuse tokens: {}",
+        node.node_id, alarm.message
+    ))
 }
 
 /// Why no other node should be restarted while this one is in its present state.
@@ -307,6 +334,23 @@ mod tests {
             panic!("node 2 is behind")
         };
         assert!(why.contains("5000 log entries behind"), "{why}");
+    }
+
+    #[test]
+    fn only_one_node_loses_the_keys_of_an_issuer_that_is_away() {
+        let away = |levels| {
+            upgrade(&found(levels, |node, _| {
+                node.alarms.push(v1::Alarm {
+                    kind: v1::AlarmKind::IssuerKeysUnreadable.into(),
+                    message: "refused".into(),
+                    ..Default::default()
+                });
+            }))
+        };
+        assert_eq!(away([1, 1, 1]), restart(2));
+        let why = "node 2 may refuse tokens: refused";
+        assert_eq!(away([1, 2, 1]), Step::Wait(why.into()));
+        assert_eq!(away([2, 2, 2]), Step::Done);
     }
 
     #[test]

@@ -1,3 +1,5 @@
+use holdfast_node::FEATURE_LEVEL;
+
 use super::*;
 
 /// Each word is a node: its id, and letters for what is special. Node 1 leads.
