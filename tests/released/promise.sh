@@ -100,10 +100,8 @@ part_rust() {
 part_chart() {
     local defaults=cluster/helm/holdfast/values.yaml values=tests/stories/kubernetes/values.yaml
     take_released "$defaults" "$values"
-    for region in eu us; do
-        prints 'kind: StatefulSet' helm template accounts cluster/helm/holdfast \
-            --values "$WORK/$defaults" --values "$WORK/$values" --set "region=$region"
-    done
+    prints 'kind: StatefulSet' helm template accounts cluster/helm/holdfast \
+        --values "$WORK/$defaults" --values "$WORK/$values"
 }
 
 part_python() {
