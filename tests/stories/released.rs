@@ -99,13 +99,22 @@ fn backups(cluster: &Cluster) -> String {
     cluster.path().join("backups").display().to_string()
 }
 
-/// Starts all nodes anew, so that they archive the log in the folder [`backups`].
-async fn start_archiving(cluster: &mut Cluster) {
-    cluster.kill_all();
-    fs::create_dir_all(backups(cluster)).unwrap();
+/// From their next start on, the nodes keep their log until the folder [`backups`] has it.
+fn configure_archiving(cluster: &Cluster) {
     for id in cluster.founders() {
         let config = fs::read_to_string(cluster.config_path(id)).unwrap();
         fs::write(cluster.config_path(id), config + ARCHIVING).unwrap();
+    }
+}
+
+/// Starts all nodes anew with that folder, which begins with what is packed in `earlier`.
+async fn start_archiving(cluster: &mut Cluster, earlier: Option<&Path>) {
+    cluster.kill_all();
+    fs::create_dir_all(backups(cluster)).unwrap();
+    if let Some(earlier) = earlier {
+        unpack(earlier, cluster);
+    }
+    for id in cluster.founders() {
         cluster.spawn(id);
     }
     cluster.leader().await;
@@ -208,6 +217,12 @@ async fn a_store_of_a_release_opens_and_its_commands_still_work() {
     for release in releases_with("store.tar.gz") {
         let mut cluster = lay_out(&release);
         unpack(&release.join("store.tar.gz"), &cluster);
+        let archive = release.join("backups.tar.gz");
+        if archive.exists() {
+            // Otherwise a pass of erasure may delete entries that the archive lacks. The folder
+            // comes later, because a new backup would change the answers.
+            configure_archiving(&cluster);
+        }
         for id in cluster.founders() {
             cluster.spawn(id);
         }
@@ -238,10 +253,8 @@ async fn a_store_of_a_release_opens_and_its_commands_still_work() {
         }
 
         // This release continues the archive of the earlier one.
-        let archive = release.join("backups.tar.gz");
         if archive.exists() {
-            unpack(&archive, &cluster);
-            start_archiving(&mut cluster).await;
+            start_archiving(&mut cluster, Some(&archive)).await;
         }
         let later = release.join("later.txt");
         if later.exists() {
@@ -338,7 +351,8 @@ async fn keep_a_release() {
     .unwrap();
 
     let mut cluster = lay_out(&release);
-    start_archiving(&mut cluster).await;
+    configure_archiving(&cluster);
+    start_archiving(&mut cluster, None).await;
     // The first backup comes before the story, so that the archived log has every kind of entry.
     archived(&cluster, &backups(&cluster), 0).await;
     let story = release.join("story.txt");
