@@ -143,6 +143,12 @@ part_java() {
     take_released {clients/java/testing,integrations/{kafka,keycloak,passwords,spring}}/src/test examples/spring_login
     cd "$WORK"
     rm -rf {clients/java,integrations}/*/target/{*-reports,test-classes}
+    if [ "$version" = 0.5.0 ]; then
+        # These tests use two package-private names. One has moved, and the other is gone.
+        sed -i -e 's/HoldfastSessionAutoConfiguration\(.WithoutBootsModule\)/SessionFilters\1/' \
+            -e 's/HoldfastUser.passwordOf(holdfast, id)/holdfast.logins().findById(id).get().password().get()/' \
+            integrations/spring/src/test/java/dev/holdfast/spring/{Starter,OwnBeans}Test.java
+    fi
     today=$("$HOLDFAST_BIN" --version | cut -d' ' -f2)
     [ ! -e examples/spring_login ] || sed -i "s|<version>$version<|<version>$today<|" examples/spring_login/pom.xml
     mvn --batch-mode --quiet --file clients/java --projects '!:ycsb' --activate-profiles servers -Dcheckstyle.skip \
