@@ -139,8 +139,10 @@ part_typescript() {
 part_java() {
     local today tests=(OneNodeTest ItemsTest EditsTest LoginServiceTest RealmItemsTest MergeCheckTest
         PasswordsTest StarterTest LoginsTest SessionsTest OwnBeansTest SampleIT KeycloakIT KafkaIT)
-    copy_todays clients/java integrations benches/ycsb examples docs README.md
+    copy_todays clients/java integrations benches/ycsb examples
     take_released {clients/java/testing,integrations/{kafka,keycloak,passwords,spring}}/src/test examples/spring_login
+    # The tests take commands, settings and examples from these pages.
+    take_released docs clients/java/README.md
     cd "$WORK"
     rm -rf {clients/java,integrations}/*/target/{*-reports,test-classes}
     if [ "$version" = 0.5.0 ]; then
