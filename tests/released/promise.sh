@@ -134,6 +134,40 @@ part_typescript() {
     node --test "${chosen[@]}" --test-reporter spec test/*.test.js
 }
 
+# Some tests use package-private names, which no application can. The tests of a package-private
+# class do not run, and need not compile.
+adapt_java_tests() {
+    local spring=integrations/spring/src/test/java/dev/holdfast/spring
+    local keycloak=integrations/keycloak/src/test/java/dev/holdfast/keycloak
+    rm -f $spring/SessionCodecTest.java
+    case $version in
+    0.5.0)
+        sed -i -e 's/HoldfastSessionAutoConfiguration\(.WithoutBootsModule\)/SessionFilters\1/' \
+            -e 's/HoldfastUser.passwordOf(holdfast, id)/holdfast.logins().findById(id).get().password().get()/' \
+            $spring/{Starter,OwnBeans}Test.java
+        ;;
+    0.4.0)
+        local provider='AccountsProvider provider(Holdfast client, AccountAuthorities roles, Duration time) {
+            return new AccountsProvider(new PasswordLogins(client, roles, new HoldfastProperties.Security(true, time)),
+                new OwnChecks(new org.springframework.beans.factory.support.DefaultListableBeanFactory())); }'
+        sed -i -e 's/new PasswordLogins(/provider(/' -e "s/^  String realm() {/${provider//$'\n'/}&/" \
+            -e 's/holdfast, properties, Duration/new SessionOwners(holdfast, properties, null, name -> false), Duration/' \
+            $spring/{WithNode,LoginsTest,SessionsTest}.java
+        # Since 0.5.0, a principal that is no account has a session, and a deleted guest account
+        # always gives the error that 0.4.0 gave only after a restart.
+        sed -i -z -e 's/assertThrows([^;]*TestingAuthenticationToken("nobody"[^;]*;//' \
+            -e 's/HoldfastException.Conflict.class/IllegalStateException.class/' $spring/SessionsTest.java
+        ;;
+    0.3.0)
+        # The story with Keycloak needs only the first constant.
+        sed -i '/BCRYPT = /{s/$/ }/;q}' $keycloak/SecretsTest.java
+        # Its click can miss, because leaving a field may show a message that moves the button.
+        sed -i 's/\(browser.findElement(.*type=submit.*)\).click()/browser.executeScript("setTimeout(() => arguments[0].click())", \1)/' \
+            $keycloak/KeycloakIT.java
+        ;;
+    esac
+}
+
 # The tests of the library, and the release's applications: Spring's sample, a real Keycloak and a
 # real Kafka. The sample gets today's version of the starter, which is all that an upgrade changes.
 part_java() {
@@ -145,12 +179,7 @@ part_java() {
     take_released docs clients/java/README.md
     cd "$WORK"
     rm -rf {clients/java,integrations}/*/target/{*-reports,test-classes}
-    if [ "$version" = 0.5.0 ]; then
-        # These tests use two package-private names. One has moved, and the other is gone.
-        sed -i -e 's/HoldfastSessionAutoConfiguration\(.WithoutBootsModule\)/SessionFilters\1/' \
-            -e 's/HoldfastUser.passwordOf(holdfast, id)/holdfast.logins().findById(id).get().password().get()/' \
-            integrations/spring/src/test/java/dev/holdfast/spring/{Starter,OwnBeans}Test.java
-    fi
+    adapt_java_tests
     today=$("$HOLDFAST_BIN" --version | cut -d' ' -f2)
     [ ! -e examples/spring_login ] || sed -i "s|<version>$version<|<version>$today<|" examples/spring_login/pom.xml
     mvn --batch-mode --quiet --file clients/java --projects '!:ycsb' --activate-profiles servers -Dcheckstyle.skip \
