@@ -137,6 +137,12 @@ impl ItemCall {
             _ => Vec::new(),
         }
     }
+
+    /// Whether this is what the retry of a take gets after a purge has deleted the taken value.
+    pub fn has_lost_its_value(&self, answer: &ItemAnswer) -> bool {
+        matches!(answer, ItemAnswer::Refused(reason) if reason == "REQUEST_ID_EXPIRED")
+            && !self.takes().is_empty()
+    }
 }
 
 /// Conditions and writes of one account.

@@ -113,7 +113,7 @@ fn calls<'e>(own: &[(u64, &'e ItemEvent)], all: &[ItemEvent], error_ms: u64) -> 
         match (&event.call, answer) {
             (_, ItemAnswer::Written(_, expire_ms)) => expiries.extend(*expire_ms),
             (_, ItemAnswer::Items(items)) => expiries.extend(items.iter().filter_map(|one| one.1.expire_ms)),
-            (call, ItemAnswer::Refused(reason)) if reason == PURGED => {
+            (call, answer) if call.has_lost_its_value(answer) => {
                 let lost = |place| timed(*id, event.invoked, None, Step::LostTake(place));
                 calls.extend(call.takes().into_iter().map(lost));
             }
@@ -176,6 +176,9 @@ impl<'e> Model for &'e Items {
     fn step(&self, state: &Pair, step: &Step<'e>) -> Option<Pair> {
         let mut pair = state.clone();
         match *step {
+            Step::Call(call, answer) if call.has_lost_its_value(answer) => {
+                require(pair.closed.contains(&Some(PURGED)))?;
+            }
             Step::Call(call, ItemAnswer::Refused(reason)) => require(pair.may_refuse(call, reason))?,
             Step::Call(call, answer) => {
                 require(pair.refusal(call, true).is_none())?;
@@ -209,10 +212,6 @@ fn require(holds: bool) -> Option<()> {
 
 impl Pair {
     fn may_refuse(&self, call: &ItemCall, reason: &str) -> bool {
-        // The retry of a take by key, whose value a purge has deleted.
-        if matches!(call, ItemCall::ByKey(_)) && !call.takes().is_empty() && reason == PURGED {
-            return self.closed.contains(&Some(PURGED));
-        }
         // Holds, and the time to undo a merge, are not in the model.
         matches!(
             call,
@@ -482,6 +481,16 @@ mod tests {
             ]
         };
         assert!(accepts(&purged(nothing())) && !accepts(&purged(found(OWN, None))));
+    }
+
+    #[test]
+    fn only_a_purge_lets_the_retry_of_a_take_lose_its_value() {
+        let expired = |call| (call, ItemAnswer::Refused("REQUEST_ID_EXPIRED".into()));
+        let (first, purge) = (|| put(OWN, 1, None), || (ItemCall::Purge(0), nothing()));
+        let take = || (ItemCall::Take(OWN), found(OWN, None));
+        assert!(accepts(&[first(), take(), purge(), expired(take().0)]));
+        assert!(!accepts(&[first(), take(), expired(take().0), purge()]));
+        assert!(!accepts(&[first(), purge(), expired(first().0)]));
     }
 
     #[test]

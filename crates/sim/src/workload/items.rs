@@ -345,9 +345,13 @@ impl Service {
         }
         (!answers.contains(&None)).then_some(())?;
         if self.dice.percent(15) {
+            let invoked = now();
             let again = self.pair.send(calls, &ids).await;
             for ((call, first), again) in calls.iter().zip(answers).zip(again) {
-                if again.is_some() && again != first {
+                if again.as_ref().is_some_and(|again| call.has_lost_its_value(again)) {
+                    // Only the judge can tell whether there was a purge.
+                    note(&self.recorder, &self.pair, invoked, call.clone(), again);
+                } else if again.is_some() && again != first {
                     self.recorder.violation(format!(
                         "{call:?} had the answer {first:?}, and its retry {again:?}"
                     ));
