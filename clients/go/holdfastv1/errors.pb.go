@@ -475,8 +475,8 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 // UNKNOWN. Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
 // never will. A caller that has sent the request only once then knows that nothing happened.
 // INVALID_FIELD and REALM_NOT_FOUND are not recorded: a request that is invalid only because of the
-// time or the realm's rules may be valid later. The retry of a take also gets ACCOUNT_PURGED if
-// the take had succeeded, and a purge has since deleted all that it had changed.
+// time or the realm's rules may be valid later. The retry of a take gets REQUEST_ID_EXPIRED if
+// the take had succeeded, and a purge has since deleted its value.
 //
 // For any other call, this is the outcome of the call.
 type Outcome int32
