@@ -164,6 +164,10 @@ adapt_java_tests() {
         # Its click can miss, because leaving a field may show a message that moves the button.
         sed -i 's/\(browser.findElement(.*type=submit.*)\).click()/browser.executeScript("setTimeout(() => arguments[0].click())", \1)/' \
             $keycloak/KeycloakIT.java
+        # Since 0.4.0, only the code of the chosen app counts, and enabling a banned user is refused.
+        sed -i -e 's/submit(Map.of("otp", code(secret, 1)))/browser.findElement(By.id("kc-otp-credential-" + (secret.equals(own) ? 0 : 1))).click(); &/' \
+            -e 's/\(admin("PUT", .*:grace".*)\);/assertThrows(IllegalStateException.class, () -> \1);/' \
+            $keycloak/KeycloakIT.java
         ;;
     esac
 }
