@@ -155,7 +155,8 @@ adapt_java_tests() {
             $spring/{WithNode,LoginsTest,SessionsTest}.java
         # Since 0.5.0, a principal that is no account has a session, and a deleted guest account
         # always gives the error that 0.4.0 gave only after a restart.
-        sed -i -z -e 's/assertThrows([^;]*TestingAuthenticationToken("nobody"[^;]*;//' \
+        local kept='var other = sessions.createSession(); save(other, \1); assertNotNull(sessions.findById(other.getId()));'
+        sed -i -z -e 's/assertThrows([^;]*\(new TestingAuthenticationToken("nobody", "")\)[^;]*;/'"$kept/" \
             -e 's/HoldfastException.Conflict.class/IllegalStateException.class/' $spring/SessionsTest.java
         ;;
     0.3.0)
@@ -166,7 +167,7 @@ adapt_java_tests() {
             $keycloak/KeycloakIT.java
         # Since 0.4.0, only the code of the chosen app counts, and enabling a banned user is refused.
         sed -i -e 's/submit(Map.of("otp", code(secret, 1)))/browser.findElement(By.id("kc-otp-credential-" + (secret.equals(own) ? 0 : 1))).click(); &/' \
-            -e 's/\(admin("PUT", .*:grace".*)\);/assertThrows(IllegalStateException.class, () -> \1);/' \
+            -e 's/\(admin("PUT", .*:grace".*)\);/assertTrue(assertThrows(IllegalStateException.class, () -> \1).getMessage().contains("lifts [fraud]"));/' \
             $keycloak/KeycloakIT.java
         ;;
     esac
