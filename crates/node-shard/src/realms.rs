@@ -19,6 +19,11 @@ pub fn is_founded(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
         .is_some())
 }
 
+/// The failure of a request that comes before the cluster [`is_founded`].
+pub fn not_founded() -> Failure {
+    Failure::new(Reason::NodeNotServing, "the cluster is being set up; try again")
+}
+
 /// The realm with this number.
 pub fn by_number(
     shard: &Shard,
@@ -81,10 +86,7 @@ pub fn even_if_deleted(
     }
     // The first leader creates the default realm. Until then there is none.
     if *name == RealmId::default_realm() {
-        return Err(Failure::new(
-            Reason::NodeNotServing,
-            "the cluster is being set up; try again",
-        ));
+        return Err(not_founded());
     }
     Err(Failure::new(
         Reason::RealmNotFound,

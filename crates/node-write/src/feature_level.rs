@@ -20,7 +20,7 @@ use std::time::Duration;
 use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_shard::{Shard, reads};
+use holdfast_node_shard::{Shard, reads, realms};
 use holdfast_storage::schema;
 use holdfast_types::{Feature, NodeId};
 use holdfast_wire::internal::ReportReply;
@@ -77,9 +77,7 @@ pub async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Re
         return Ok(());
     }
     let level = feature.level();
-    if created_with(&writer.shard)? < level {
-        return Err(not_final());
-    }
+    require_created_with(&writer.shard, feature)?;
     // Boxed. Otherwise every change would reserve memory for these rare steps.
     Box::pin(supported_by_all(writer, level, Duration::MAX, deadline)).await?;
     Box::pin(raise(&writer.shard, level, deadline)).await
@@ -96,7 +94,19 @@ pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadli
     if !is_available(shard, feature) {
         reads::read_barrier(shard, deadline).await?;
     }
-    is_available(shard, feature).then_some(()).ok_or_else(not_final)
+    if shard.has(feature) {
+        return Ok(());
+    }
+    require_created_with(shard, feature)
+}
+
+/// Until it is founded, a new cluster looks like one of the first release.
+fn require_created_with(shard: &Shard, feature: Feature) -> Result<(), Failure> {
+    if !realms::is_founded(shard, &*shard.group.view())? {
+        return Err(realms::not_founded());
+    }
+    let is_final = feature.is_in(created_with(shard)?);
+    is_final.then_some(()).ok_or_else(not_final)
 }
 
 /// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This

@@ -8,9 +8,11 @@ use holdfast_node::config::{BackupSection, Found};
 use holdfast_storage::faulty::FaultyDisk;
 use holdfast_types::{ClusterId, ShardId};
 use holdfast_wire::v1::{self, AlarmKind};
+use serde_json::json;
 use tokio::time::sleep;
 use tonic::Status;
 
+use crate::common::json::Api;
 use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, within};
 
 async fn init(cluster: &Cluster, id: u64) -> Result<bool, Status> {
@@ -64,6 +66,25 @@ async fn grown() -> Cluster {
         .await
         .unwrap();
     cluster
+}
+
+/// The first leader gets calls before it has stored the cluster's feature level.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_is_being_set_up_is_not_taken_for_an_upgraded_one() {
+    for (count, asked) in [(1, 1), (3, 1), (3, 2)] {
+        let mut cluster = Cluster::new(count);
+        for id in 1..=count {
+            cluster.start(id).await;
+        }
+        let api = Api::of(&cluster, asked);
+        eventually("the caller is stopped", || async {
+            let answer = api.call("StopCaller", json!({ "caller": "shop" })).await;
+            answer
+                .inspect_err(|refused| assert!(refused.retry_after.is_some(), "{refused:?}"))
+                .is_ok()
+        })
+        .await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
