@@ -6,6 +6,7 @@ import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountChange;
 import dev.holdfast.v1.AccountOrBuilder;
 import dev.holdfast.v1.AccountState;
+import jakarta.persistence.PersistenceException;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
@@ -113,7 +114,8 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
     for (int retries = 0; ; retries++) {
       try {
         return transaction.get();
-      } catch (ModelException raced) {
+      } catch (ModelException | PersistenceException raced) {
+        // Keycloak does not convert the conflict if a query writes the pending rows first.
         if (retries >= RETRIES_MIN && System.nanoTime() - endNs > 0) {
           throw raced;
         }

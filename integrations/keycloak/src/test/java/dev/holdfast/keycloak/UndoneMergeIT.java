@@ -17,11 +17,16 @@ import dev.holdfast.passwords.Hashing;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.testing.Processes;
 import dev.holdfast.v1.Credential;
+import java.util.Collections;
 import java.util.HashSet;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
@@ -95,6 +100,27 @@ class UndoneMergeIT {
     String secret = setUp.document().select("#totpSecret").val();
     assertEquals("in", setUp.submit("totp", code(secret, 0), "userLabel", "new").page());
     assertEquals("otp", shop.form(guarded).page());
+  }
+
+  /** Each login notes the merge in the rows of both accounts, and only the survivor has some. */
+  @Test
+  void loginsAtTheSameTimeAllOutlastTheFirstNoteOfAMerge() throws Exception {
+    ExecutorService people = Executors.newCachedThreadPool();
+    try {
+      for (int round = 0; round < 8; round++) {
+        String survivor = "busy" + round;
+        String merged = "idle" + round;
+        polled.load(user(survivor), user(merged, "credentials", List.of()));
+        Callable<String> login = () -> polled.grant(survivor, PASSWORD);
+        assertEquals("in", login.call());
+        polled.command("account", "merge", survivor, merged);
+        for (Future<String> answer : people.invokeAll(Collections.nCopies(4, login))) {
+          assertEquals("in", answer.get());
+        }
+      }
+    } finally {
+      people.shutdownNow();
+    }
   }
 
   /** No credential changes during this merge, so the history shows no loss. */
