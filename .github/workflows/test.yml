@@ -39,6 +39,7 @@ jobs:
           - e2e-moves-oldest
           - e2e-libraries
           - porcupine image tour
+          - costs
           - upgrade
           - promise
     runs-on: ubuntu-24.04

@@ -1,9 +1,11 @@
 //! `cargo xtask bench`: builds and starts the benchmarks. The program in `benches/scenarios`
-//! measures whole clusters, and criterion measures single parts.
+//! measures whole clusters, the one in `benches/costs` counts what a call costs, and criterion
+//! measures single parts.
 
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::test::tools;
 use crate::{Failure, prerequisites, workspace};
 
 const USAGE: &str = "\
@@ -24,6 +26,8 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   undo              undoing a large job, and logins beside it
   ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 17 and Maven
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
+cargo xtask bench costs [OPTION ...]      count instructions, allocations and engine reads for each call, and
+                                          compare them with the stored counts; --help lists the options
 cargo xtask bench chart FILE ...          draw the chart of docs/performance.md from files of --samples
 cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
                                           criterion's options, such as --save-baseline and --baseline
@@ -40,12 +44,44 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
             let criterion = ["bench", "--package", "holdfast-benches", "--"];
             workspace::run(workspace::cargo().args(criterion).args(&args[1..]))
         }
+        Some("costs") => {
+            tools::install(&["costs"])?;
+            prerequisites::ensure()?;
+            workspace::run(&mut costs(&args[1..])?)
+        }
         Some(_) => scenario(args),
     }
 }
 
+/// Builds the server and the program that counts its costs, and returns the command of the latter.
+pub(crate) fn costs(args: &[String]) -> Result<Command, Failure> {
+    let build = "build --profile costs --package holdfast-cli --package holdfast-costs --bins";
+    // The environment overrides the profile, and the stored counts are from an incremental build.
+    workspace::run(
+        workspace::cargo()
+            .args(build.split(' '))
+            .env("CARGO_INCREMENTAL", "1"),
+    )?;
+    let programs = workspace::target_dir()?.join("costs");
+    let mut command = Command::new(programs.join("holdfast-costs"));
+    command.args(args);
+    for (option, usual) in [
+        ("--holdfast", programs.join("holdfast")),
+        ("--stored", workspace::root().join("benches/costs/counts.csv")),
+    ] {
+        if !has(args, option) {
+            command.arg(option).arg(usual);
+        }
+    }
+    Ok(command)
+}
+
+fn has(args: &[String], option: &str) -> bool {
+    args.iter().any(|arg| arg.split('=').next() == Some(option))
+}
+
 fn scenario(args: &[String]) -> Result<(), Failure> {
-    let has = |option: &str| args.iter().any(|arg| arg.split('=').next() == Some(option));
+    let has = |option: &str| has(args, option);
     let release = !has("--debug-build");
     prerequisites::ensure()?;
     let program = workspace::build_with(

@@ -66,6 +66,7 @@ cargo xtask COMMAND
   sim help           list all commands of the simulation: also show, pairs, regressions and ledger
   bench large | peers | days | growth | features | items | privacy
                      compare with other stores, or measure bad days, growth and single features
+  bench costs        count what each call costs, with Callgrind
   bench parts        benchmark writes, the storage engine and Raft alone (criterion)
   bench --help       list the benchmarks and their options
   month [--accounts N] [--programs DIR]

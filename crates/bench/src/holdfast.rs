@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, Gather, ImportEvent, ImportOptions, new_request_id, v1};
 
-use self::logins::Sessions;
+pub use self::logins::Sessions;
 use crate::messages::{self, failure, found};
 use crate::record::Record;
 use crate::target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
@@ -150,17 +150,15 @@ impl Session for HoldfastSession {
     }
 
     async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
-        let found = self
-            .sessions
-            .check(&self.client, &self.parent, key, &self.options);
-        found.await.map_err(failure)
+        let request = self.sessions.check(&self.parent, key);
+        let session = logins::found(self.client.lookup_item(request, &self.options).await);
+        Ok(session.map_err(failure)?.map(|session| session.account_id))
     }
 
     async fn extend_session(&mut self, key: &str, lifetime: Duration) -> Result<bool, Failure> {
-        let done = self
-            .sessions
-            .extend(&self.client, &self.parent, (key, lifetime), &self.options);
-        done.await.map_err(failure)
+        let request = self.sessions.extension(&self.parent, key, lifetime);
+        let done = logins::found(self.client.update_item(request, &self.options).await);
+        Ok(done.map_err(failure)?.is_some())
     }
 
     async fn usual_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {

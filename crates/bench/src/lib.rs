@@ -46,7 +46,7 @@ mod timer;
 mod visits;
 mod workload;
 
-pub use holdfast::{Holdfast, HoldfastSession};
+pub use holdfast::{Holdfast, HoldfastSession, Sessions};
 pub use issuer::IssuerKey;
 pub use measurement::{Errors, Generator, Latency, Measurement, Prepared, Window};
 pub use plan::{Load, Options, Plan};

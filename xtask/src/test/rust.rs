@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::runner::{Runner, Stop};
-use crate::{Failure, sim, workspace};
+use crate::{Failure, bench, sim, workspace};
 
 /// The packages with tests that exist only in the simulation. In each package, these tests are a
 /// separate program called `simulated`.
@@ -43,6 +43,10 @@ pub(super) fn unit_without_sweeps(runner: &mut Runner) -> Result<(), Stop> {
 
 pub(super) fn unit(runner: &mut Runner) -> Result<(), Stop> {
     Ok(runner.run(unit_tests().args(runner.for_nextest.clone()))?)
+}
+
+pub(super) fn costs(runner: &mut Runner) -> Result<(), Stop> {
+    Ok(runner.run_as_one_test(&mut bench::costs(&[])?)?)
 }
 
 /// Cargo with these arguments, for the tests that exist only in the simulation.

@@ -81,6 +81,7 @@ pub(super) static STEPS: &[Step] = &[
     step("clients-short", Short, "clients-short", "the libraries and integrations: linters, type checkers, and a story of each", languages::short),
     step("clients", All, "clients", "the libraries and integrations: linters, type checkers, and all tests", languages::all),
     step("porcupine", Both, "porcupine", "linearizability of real processes under kills and freezes", languages::porcupine),
+    step("costs", All, "costs", "the counted costs of calls, against the stored counts", rust::costs),
     step("upgrade", All, "upgrade", "an upgrade from each release, and the way back", releases::upgrades),
     step("promise", All, "promise", "the programs, applications and chart values of each release, with today's server and libraries", promise::keep),
     step("image", ByName, "image", "as root: the container image, as its user and with a read-only root", packages::image),

@@ -44,6 +44,7 @@ static TOOLS: &[Tool] = &[
     ("image pods release:image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
     ("pods", Debian("catatonit nftables"), "type catatonit nft"),
     ("promise", Debian("rsync"), "type rsync"),
+    ("costs", Debian("valgrind"), "type valgrind vgdb"),
     ("scripts", Debian("shellcheck"), "type shellcheck"),
     ("release:cross", Debian("g++-aarch64-linux-gnu qemu-user arch-test"), "type aarch64-linux-gnu-g++ qemu-aarch64 arch-test"),
     ("release:cross", Script("rustup target add aarch64-unknown-linux-gnu"), r#"ls "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)""#),

@@ -42,7 +42,7 @@ pub(super) async fn first(
 
 /// Where logins store their sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sessions {
+pub enum Sessions {
     /// In a plain collection, which a cluster of any release can have.
     Plain,
     /// In one that is declared with `sessions`.
@@ -99,18 +99,30 @@ impl Sessions {
         options: &CallOptions,
     ) -> Result<Option<String>, ClientError> {
         let request = messages::login_record(parent, &login.email);
-        let mut record = client.get_login_record(request, options).await?;
-        let Some(mut time) = record.activity.and_then(|activity| activity.last_success?.time) else {
+        let record = client.get_login_record(request, options).await?;
+        let Some(request) = self.completion(record, login) else {
             return Ok(None);
         };
+        let id = request.name.rsplit('/').next().map(str::to_owned);
+        client.complete_login(request, options).await?;
+        Ok(id)
+    }
+
+    /// The second call of a login. `None`: the account has never logged in.
+    pub fn completion(
+        self,
+        mut record: v1::GetLoginRecordResponse,
+        login: Login,
+    ) -> Option<v1::CompleteLoginRequest> {
+        let mut time = record.activity?.last_success?.time?;
         time.seconds += LOGIN_DISTANCE_S;
         // Only realistic accounts have a password.
         let password = record.credentials.pop().map(|password| v1::PasswordUse {
             credential_id: password.credential_id,
             etag: password.etag,
         });
-        let request = v1::CompleteLoginRequest {
-            name: record.name.clone(),
+        Some(v1::CompleteLoginRequest {
+            name: record.name,
             result: v1::LoginResult::Success.into(),
             method: METHOD.to_owned(),
             time: Some(time),
@@ -126,49 +138,38 @@ impl Sessions {
                 ..Default::default()
             }),
             ..Default::default()
-        };
-        client.complete_login(request, options).await?;
-        Ok(record.name.rsplit('/').next().map(str::to_owned))
+        })
     }
 
-    /// Returns the id of the session's account.
-    pub(super) async fn check(
-        self,
-        client: &Client,
-        parent: &str,
-        key: &str,
-        options: &CallOptions,
-    ) -> Result<Option<String>, ClientError> {
-        let request = v1::LookupItemRequest {
+    /// A linearizable read of the session with this key.
+    pub fn check(self, parent: &str, key: &str) -> v1::LookupItemRequest {
+        v1::LookupItemRequest {
             parent: parent.to_owned(),
             collection: self.collection().to_owned(),
             key: key.to_owned(),
             ..Default::default()
-        };
-        Ok(found(client.lookup_item(request, options).await)?.map(|session| session.account_id))
+        }
     }
 
-    /// Returns whether the session exists.
-    pub(super) async fn extend(
-        self,
-        client: &Client,
-        parent: &str,
-        (key, lifetime): (&str, Duration),
-        options: &CallOptions,
-    ) -> Result<bool, ClientError> {
-        let request = v1::UpdateItemRequest {
-            name: format!(
-                "{parent}/accounts/-/collections/{}/items/{key}",
-                self.collection()
-            ),
+    /// A request that lets the session with this key last for `lifetime` from now.
+    pub fn extension(self, parent: &str, key: &str, lifetime: Duration) -> v1::UpdateItemRequest {
+        v1::UpdateItemRequest {
+            name: [
+                parent,
+                "/accounts/-/collections/",
+                self.collection(),
+                "/items/",
+                key,
+            ]
+            .concat(),
             ttl: lifetime.try_into().ok(),
             ..Default::default()
-        };
-        Ok(found(client.update_item(request, options).await)?.is_some())
+        }
     }
 }
 
-fn found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+/// `None` if the session has ended.
+pub(super) fn found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),
         answer => answer.map(Some),

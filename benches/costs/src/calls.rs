@@ -1,0 +1,78 @@
+//! Sends requests to one node. The libraries choose nodes and batches by timing, so their calls
+//! would not repeat.
+
+use anyhow::{Context, Result, ensure};
+use holdfast_api::methods::Rpc;
+use holdfast_client::v1::batch_service_client::BatchServiceClient;
+use holdfast_client::{new_request_id, v1};
+use prost::Message;
+use tonic::transport::Channel;
+
+/// The libraries send a trace with each call.
+const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
+
+/// A connection to the client port of a node.
+pub(crate) struct Connection(Channel);
+
+impl Connection {
+    pub(crate) fn to(address: &str) -> Result<Self> {
+        Ok(Connection(
+            Channel::from_shared(format!("http://{address}"))?.connect_lazy(),
+        ))
+    }
+
+    /// Sends one request as a call of its own, and several as one batch. All must succeed.
+    pub(crate) async fn send<M, R>(&self, mut requests: Vec<M>) -> Result<Vec<R>>
+    where
+        M: Rpc + Default + 'static,
+        R: Message + Default + 'static,
+    {
+        for id in requests.iter_mut().filter_map(Rpc::request_id_mut) {
+            *id = new_request_id().to_string();
+        }
+        let responses = match requests.len() {
+            1 => self
+                .alone(requests.remove(0))
+                .await
+                .map(|response| vec![response]),
+            _ => self.together(requests).await,
+        };
+        responses.with_context(|| format!("{} has failed", M::METHOD.name))
+    }
+
+    async fn alone<M, R>(&self, request: M) -> Result<R>
+    where
+        M: Rpc + Default + 'static,
+        R: Message + Default + 'static,
+    {
+        let mut request = tonic::Request::new(request);
+        request.metadata_mut().insert("traceparent", TRACEPARENT.parse()?);
+        let mut grpc = tonic::client::Grpc::new(self.0.clone());
+        grpc.ready().await?;
+        let (path, codec) = (format!("/{}", M::METHOD.name), tonic_prost::ProstCodec::default());
+        Ok(grpc.unary(request, path.parse()?, codec).await?.into_inner())
+    }
+
+    async fn together<M: Rpc, R: Message + Default>(&self, requests: Vec<M>) -> Result<Vec<R>> {
+        let call = |request: &M| v1::BatchedCall {
+            method: M::METHOD.name.to_owned(),
+            request: request.encode_to_vec().into(),
+            traceparent: TRACEPARENT.to_owned(),
+            ..v1::BatchedCall::default()
+        };
+        let calls = requests.iter().map(call).collect();
+        let mut stub = BatchServiceClient::new(self.0.clone());
+        let mut messages = stub.batch(v1::BatchRequest { calls }).await?.into_inner();
+        let mut answers = Vec::new();
+        while let Some(message) = messages.message().await? {
+            answers.extend(message.answers);
+        }
+        ensure!(answers.len() == requests.len(), "some calls have no answer");
+        answers.sort_by_key(|answer| answer.index);
+        let response = |answer: v1::BatchedAnswer| {
+            ensure!(answer.code == 0, "{}", answer.message);
+            Ok(R::decode(answer.response)?)
+        };
+        answers.into_iter().map(response).collect()
+    }
+}

@@ -1,0 +1,192 @@
+//! What is counted.
+//!
+//! A node also works by the clock: heartbeats, gauges and background tasks. That only adds to a
+//! count. So a case repeats its calls in several *windows*, and the cheapest window counts.
+
+use std::ops::Range;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Result, ensure};
+use tokio::time::sleep;
+
+use crate::callgrind::Profile;
+use crate::cluster::{Cluster, Node};
+use crate::people;
+
+/// The calls in a batch.
+const BATCH: usize = 32;
+const WINDOWS: usize = 5;
+/// After a write, the followers get this long to learn of the commit. Otherwise chance would decide
+/// whether the news needs a message of its own.
+const COMMIT_NEWS: Duration = Duration::from_millis(40);
+/// The sessions that expire together. Their removal must dwarf the wait for the next sweep.
+const EXPIRING: usize = 64 * BATCH;
+
+/// The nodes that a row counts, as positions in [`Cluster::nodes`].
+const LEADER: Range<usize> = 0..1;
+const FOLLOWER: Range<usize> = 1..2;
+const ALL_NODES: Range<usize> = 0..3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Case {
+    /// A check of a session whose rows are in files, on a follower.
+    ColdCheck,
+    /// The same if its rows are in the row cache.
+    CachedCheck,
+    /// A get of a cached account, on a follower.
+    Get,
+    /// An extension of a cached session, on all nodes together.
+    Extension,
+    /// The same calls, for each log entry, on the leader and on one follower.
+    LogEntry,
+    /// Both calls of a login whose rows are in files, on all nodes together.
+    Login,
+    /// The removal of an expired session, on all nodes together. The leader always batches that.
+    Expiry,
+}
+
+/// The reads come first, so that they find the caches as a restart leaves them.
+pub(crate) const ALL: [Case; 7] = [
+    Case::ColdCheck,
+    Case::CachedCheck,
+    Case::Get,
+    Case::Extension,
+    Case::LogEntry,
+    Case::Login,
+    Case::Expiry,
+];
+
+impl Case {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Case::ColdCheck => "cold check",
+            Case::CachedCheck => "cached check",
+            Case::Get => "get",
+            Case::Extension => "extension",
+            Case::LogEntry => "log entry",
+            Case::Login => "login",
+            Case::Expiry => "expiry",
+        }
+    }
+
+    /// The rows of this case, with their labels.
+    pub(crate) async fn count(self, cluster: &Cluster) -> Result<Vec<(String, Profile)>> {
+        let name = self.name();
+        if self == Case::Expiry {
+            return Ok(vec![(format!("{name}, in batches"), expiry(cluster).await?)]);
+        }
+        let places = match self {
+            Case::LogEntry => vec![(" on the leader", LEADER), (" on a follower", FOLLOWER)],
+            Case::Extension | Case::Login => vec![("", ALL_NODES)],
+            _ => vec![("", FOLLOWER)],
+        };
+        // Each case has people of its own, so no other case has read their rows.
+        let (mut rows, mut next) = (Vec::new(), self as usize * 2_500);
+        for (place, nodes) in places {
+            for (form, size) in [("alone".to_owned(), 1), (format!("batch of {BATCH}"), BATCH)] {
+                let profile = self
+                    .cheapest_window(cluster, nodes.clone(), size, &mut next)
+                    .await?;
+                rows.push((format!("{name}{place}, {form}"), profile));
+            }
+        }
+        cluster.check_leader().await?;
+        Ok(rows)
+    }
+
+    /// `size`: the calls that are sent together. `next`: the first person whose rows are cold.
+    async fn cheapest_window(
+        self,
+        cluster: &Cluster,
+        nodes: Range<usize>,
+        size: usize,
+        next: &mut usize,
+    ) -> Result<Profile> {
+        let (sends, windows) = match (self, size) {
+            // Each window would find more blocks in RocksDB's cache, so there is only one.
+            (Case::ColdCheck, 1) => (256, 1),
+            (Case::ColdCheck, _) => (32, 1),
+            (Case::CachedCheck | Case::Get, 1) => (64, WINDOWS),
+            (Case::CachedCheck | Case::Get, _) => (32, WINDOWS),
+            (_, 1) => (12, WINDOWS),
+            _ => (4, WINDOWS),
+        };
+        let is_cold = matches!(self, Case::ColdCheck | Case::Login);
+        let mut send = async |sends: usize| {
+            for _ in 0..sends {
+                self.send(cluster, *next..*next + size).await?;
+                *next += if is_cold { size } else { 0 };
+            }
+            anyhow::Ok(())
+        };
+        // This opens tables, starts threads, and fills the row cache.
+        send(4).await?;
+        let units = if self == Case::LogEntry {
+            sends
+        } else {
+            sends * size
+        };
+        let mut profiles = Vec::new();
+        for _ in 0..windows {
+            profiles.push(window(&cluster.nodes[nodes.clone()], units, send(sends)).await?);
+        }
+        Ok(cheapest(profiles))
+    }
+
+    async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {
+        let [leader, follower] = [LEADER, FOLLOWER].map(|nodes| &cluster.nodes[nodes.start].connection);
+        match self {
+            Case::ColdCheck | Case::CachedCheck => return people::check(follower, people).await,
+            Case::Get => return people::get(follower, people).await,
+            Case::Extension | Case::LogEntry => people::extend(leader, people).await?,
+            Case::Login | Case::Expiry => people::log_in(leader, people, None).await?,
+        }
+        sleep(COMMIT_NEWS).await;
+        Ok(())
+    }
+}
+
+/// Counts what these nodes do during `work`, for each of `units`.
+async fn window(nodes: &[Node], units: usize, work: impl Future<Output = Result<()>>) -> Result<Profile> {
+    nodes.iter().try_for_each(|node| node.callgrind.tell("zero"))?;
+    work.await?;
+    let dumps = nodes.iter().map(|node| node.callgrind.dump());
+    Profile::of(dumps.collect::<Result<_>>()?, units)
+}
+
+fn cheapest(profiles: Vec<Profile>) -> Profile {
+    let instructions = |profile: &Profile| profile.counts.instructions();
+    let cheapest = profiles
+        .into_iter()
+        .min_by(|a, b| instructions(a).total_cmp(&instructions(b)));
+    cheapest.unwrap_or_default()
+}
+
+/// Lets many new sessions expire at one moment, and counts from then until they are removed.
+async fn expiry(cluster: &Cluster) -> Result<Profile> {
+    let (leader, follower) = (&cluster.nodes[LEADER.start], &cluster.nodes[FOLLOWER.start]);
+    let before = people::sessions(&leader.connection).await?;
+    // The logins are not counted, and are much faster without the instrumentation.
+    cluster.tell_all("instrumentation off")?;
+    let (began, first) = (Instant::now(), people::ACCOUNTS - EXPIRING - BATCH);
+    people::log_in(&leader.connection, first..first + BATCH, None).await?;
+    let end = SystemTime::now() + Duration::from_secs(15) + began.elapsed() * 4;
+    for from in (first + BATCH..people::ACCOUNTS).step_by(BATCH) {
+        people::log_in(&leader.connection, from..from + BATCH, Some(end)).await?;
+    }
+    cluster.tell_all("instrumentation on")?;
+    let left = end.duration_since(SystemTime::now() + Duration::from_secs(1));
+    sleep(left.map_err(|_| anyhow::anyhow!("the logins took too long; run this on an idle machine"))?).await;
+    let removed = async {
+        let began = Instant::now();
+        while people::sessions(&follower.connection).await? > before + BATCH as u64 {
+            ensure!(
+                began.elapsed() < Duration::from_secs(300),
+                "the sessions are not removed"
+            );
+            sleep(Duration::from_millis(500)).await;
+        }
+        Ok(())
+    };
+    window(&cluster.nodes[ALL_NODES], EXPIRING, removed).await
+}
