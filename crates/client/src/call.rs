@@ -8,18 +8,19 @@ use std::time::Duration;
 use holdfast_api::errors::{OutcomeView, THIS_CALL_KEY, TLS_NEEDED, settles};
 use holdfast_api::v1::Reason;
 use tokio::time::Instant;
-use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::backoff;
 use crate::config::{CallOptions, ClientConfig};
-use crate::endpoints::{Endpoints, Target, canonical_address};
+use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
 use crate::gathering::Batched;
-use crate::near::{Attempt, Nearby};
-use crate::parties::{Parties, WRONG_CLUSTER};
+use crate::near::{self, Attempt, Nearby};
+use crate::parties::WRONG_CLUSTER;
 use crate::retry::{Progress, RetryPolicy, Step};
+use crate::trace::Trace;
 
 /// The key in a response's metadata for the leader's address. The address is that of the leader's
 /// client port or admin port, whichever was called.
@@ -27,9 +28,6 @@ pub(crate) const LEADER_HINT: &str = "holdfast-leader";
 
 /// The reason of a node whose disk is nearly full. Another node may have space.
 pub(crate) const DISK_FULL: &str = "DISK_FULL";
-
-/// The `tracestate` of [`leave_sampling_to_node`].
-pub(crate) const UNDECIDED: &str = "holdfast=undecided";
 
 /// What a call may change. This decides when it may be retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +60,12 @@ pub(crate) struct Call<'a> {
     pub(crate) opens_stream: bool,
 }
 
+/// An attempt that has failed.
+pub(crate) struct Failed {
+    pub(crate) address: String,
+    pub(crate) status: Status,
+}
+
 /// Minimum time before the deadline for another attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(2);
 
@@ -89,51 +93,47 @@ impl Call<'_> {
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let deadline = Instant::now() + self.options.deadline.unwrap_or(self.config.deadline);
-
-        let traceparent = self.options.traceparent.clone().unwrap_or_else(fresh_traceparent);
-        let mut free_moves = self.endpoints.len() as u32 - 1;
-        let mut attempts = 0;
+        let given = self.options.traceparent.as_deref();
+        let trace = given.map_or_else(Trace::fresh, Trace::Given);
+        let (mut attempts, mut moves) = (0, 0);
         let (mut unknown, mut is_renewed) = (false, false);
         let mut error = loop {
-            let limit = self.attempt_limit(deadline, attempts);
+            let now = Instant::now();
+            let limit = self.attempt_limit(deadline.saturating_duration_since(now), attempts);
             attempts += 1;
-            let (target, near) = self.pick();
-            let until = Instant::now() + limit;
-            let mut answer = None;
-            if let Some(batched) = batched.take() {
-                let sent = batched.send(&target, until, &traceparent, self.options);
-                answer = tokio::time::timeout(limit, sent).await.transpose();
-            }
-            let answer = match answer {
-                Some(answer) => answer,
+            let answer = match batched.take() {
+                Some(batched) => batched.send(limit, now + limit, trace).await,
+                None => None,
+            };
+            let (answer, near) = match answer {
+                Some(answer) => (answer, None),
                 None => {
-                    let left = until.saturating_duration_since(Instant::now());
-                    match self.request(message.clone(), left, &traceparent) {
-                        Ok(request) => tokio::time::timeout(left, send(target.channel, request)).await,
+                    let left = limit.saturating_sub(now.elapsed());
+                    let request = match self.request(message.clone(), left, trace) {
+                        Ok(request) => request,
                         Err(error) => break error,
-                    }
+                    };
+                    let (target, near) = near::choose(self.nearby, self.endpoints, 1);
+                    let answer = tokio::time::timeout(left, send(target.channel, request)).await;
+                    let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
+                    (self.hear(answer, target.address), near)
                 }
             };
-            let answer = answer.unwrap_or_else(|_| Err(no_response(&target.address, limit)));
-            self.endpoints.parties().hear(&answer);
-            let status = match answer {
+            let Failed { address, status } = match answer {
                 Ok(response) => {
                     near.into_iter().for_each(|near| near.end(false));
-                    if let Some(leader) = text(response.metadata(), LEADER_HINT) {
-                        self.endpoints.leader_may_be(leader);
-                    }
-                    return Ok(response.into_inner());
+                    return Ok(response);
                 }
-                Err(status) => status,
+                Err(failed) => failed,
             };
 
-            let error = error_of(self.endpoints, &status, &target.address);
-            near.into_iter().for_each(|near| near.end(is_of_the_node(&error)));
+            let error = error_of(self.endpoints, &status, &address);
+            self.judge(near, &error, &address);
             let hint = text(status.metadata(), LEADER_HINT).or_else(|| self.hint_in(&error));
-            let news = learn(self.endpoints, &error, hint, &target.address);
+            let news = learn(self.endpoints, &error, hint, &address);
             let progress = Progress {
                 attempts,
-                free_moves,
+                free_moves: (self.endpoints.len() as u32 - 1).saturating_sub(moves),
                 left: deadline.saturating_duration_since(Instant::now()),
             };
             unknown |= !error.had_no_effect();
@@ -146,12 +146,12 @@ impl Call<'_> {
                 continue;
             }
             if let Step::Retry { wait, elsewhere } = self.policy().step(&error, progress, backoff::draw()) {
-                free_moves = free_moves.saturating_sub(elsewhere.into());
+                moves += u32::from(elsewhere);
                 // A newly named leader has not been tried yet, so do not wait. From the third
                 // attempt on, wait anyway, because nodes may name each other.
                 let is_untried = elsewhere && news && attempts <= 2;
                 let wait = if is_untried { Duration::ZERO } else { wait };
-                if pause(wait, deadline, &error, &target.address, attempts).await {
+                if pause(wait, deadline, &error, &address, attempts).await {
                     continue;
                 }
             }
@@ -162,8 +162,7 @@ impl Call<'_> {
     }
 
     /// How long the attempt after this many others may take.
-    fn attempt_limit(&self, deadline: Instant, attempts: u32) -> Duration {
-        let mut left = deadline.saturating_duration_since(Instant::now());
+    fn attempt_limit(&self, mut left: Duration, attempts: u32) -> Duration {
         // Any voter may be frozen, so a spread read keeps time for another.
         if attempts == 0 && !self.opens_stream && self.nearby.is_some_and(|nearby| nearby.spreads) {
             left /= 2;
@@ -178,20 +177,22 @@ impl Call<'_> {
         }
     }
 
-    /// The target of the next attempt.
-    fn pick(&self) -> (Target, Option<Attempt<'_>>) {
-        let near = self.nearby.and_then(|nearby| {
-            let avoids_leader = self.endpoints.avoids_leader || nearby.spares_leader();
-            nearby.pick(
-                avoids_leader
-                    .then(|| self.endpoints.leader())
-                    .flatten()
-                    .as_deref(),
-            )
-        });
-        match near {
-            Some((target, attempt)) => (target, Some(attempt)),
-            None => (self.endpoints.pick(), None),
+    /// Learns the cluster and the leader from the answer to an attempt without a batch.
+    fn hear<R>(&self, answer: Result<Response<R>, Status>, address: String) -> Result<R, Failed> {
+        self.endpoints.parties().hear(&answer);
+        let response = answer.map_err(|status| Failed { address, status })?;
+        if let Some(leader) = text(response.metadata(), LEADER_HINT) {
+            self.endpoints.leader_may_be(leader);
+        }
+        Ok(response.into_inner())
+    }
+
+    /// Notes what an error says about a near node. A call in a batch has no attempt of its own.
+    fn judge(&self, near: Option<Attempt<'_>>, error: &ClientError, address: &str) {
+        match (near, self.nearby) {
+            (Some(near), _) => near.end(is_of_the_node(error)),
+            (None, Some(nearby)) if is_of_the_node(error) => nearby.failed(address),
+            (None, _) => {}
         }
     }
 
@@ -234,16 +235,14 @@ impl Call<'_> {
         }
     }
 
-    fn request<M>(&self, message: M, limit: Duration, traceparent: &str) -> Result<Request<M>, ClientError> {
+    fn request<M>(&self, message: M, limit: Duration, trace: Trace<'_>) -> Result<Request<M>, ClientError> {
         let mut request = Request::new(message);
         if !self.opens_stream {
             // Zero would mean that the deadline has already passed.
             request.set_timeout(limit.max(Duration::from_millis(1)));
         }
-        annotate(request.metadata_mut(), self.endpoints.parties(), traceparent)?;
-        if self.options.traceparent.is_none() {
-            leave_sampling_to_node(request.metadata_mut());
-        }
+        trace.add_to(request.metadata_mut());
+        self.endpoints.parties().add_to(request.metadata_mut())?;
         Ok(request)
     }
 }
@@ -279,7 +278,7 @@ fn is_of_the_node(error: &ClientError) -> bool {
     error.is_retryable() && (error.code != Code::ResourceExhausted || error.reason == "OVERLOADED")
 }
 
-fn no_response(address: &str, limit: Duration) -> Status {
+pub(crate) fn no_response(address: &str, limit: Duration) -> Status {
     Status::deadline_exceeded(format!(
         "{address} did not respond within {} ms",
         limit.as_millis()
@@ -325,45 +324,6 @@ pub(crate) fn learn(endpoints: &Endpoints, error: &ClientError, hint: Option<&st
     false
 }
 
-/// Adds the caller, the cluster and the trace to a request.
-pub(crate) fn annotate(
-    metadata: &mut MetadataMap,
-    parties: &Parties,
-    traceparent: &str,
-) -> Result<(), ClientError> {
-    if let Ok(mut value) = traceparent.parse::<MetadataValue<Ascii>>() {
-        // Every trace id is different. Marking it as sensitive keeps it out of HTTP/2's header
-        // tables, where it would displace headers that repeat.
-        value.set_sensitive(true);
-        metadata.insert("traceparent", value);
-    }
-    parties.add_to(metadata)
-}
-
-/// Says that this client exports no spans. The node then decides whether it exports the trace,
-/// instead of following the "sampled" flag of [`fresh_traceparent`].
-pub(crate) fn leave_sampling_to_node(metadata: &mut MetadataMap) {
-    metadata.insert("tracestate", MetadataValue::from_static(UNDECIDED));
-}
-
-/// A new W3C trace context with its first span, sampled.
-pub(crate) fn fresh_traceparent() -> String {
-    let bytes: [u8; 24] = rand::random();
-    // Every call needs one, and a table of digits takes a twentieth of the time of `format!`.
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(55);
-    text.push_str("00-");
-    for (at, byte) in bytes.iter().enumerate() {
-        if at == 16 {
-            text.push('-');
-        }
-        text.push(DIGITS[usize::from(byte >> 4)].into());
-        text.push(DIGITS[usize::from(byte & 15)].into());
-    }
-    text.push_str("-01");
-    text
-}
-
 pub(crate) fn text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<&'m str> {
     metadata.get(key)?.to_str().ok()
 }
@@ -383,21 +343,5 @@ mod tests {
         let fast = wrong_clock(&facts(8_200_000, 1_000_000)).unwrap();
         assert!(fast.contains("7200s ahead of the cluster's"), "{fast}");
         assert_eq!(wrong_clock(&BTreeMap::new()), None);
-    }
-
-    #[test]
-    fn a_traceparent_has_the_standard_form() {
-        let value = fresh_traceparent();
-        let parts: Vec<&str> = value.split('-').collect();
-        assert_eq!(
-            parts.iter().map(|part| part.len()).collect::<Vec<_>>(),
-            [2, 32, 16, 2]
-        );
-        assert!(
-            value
-                .bytes()
-                .all(|b| b == b'-' || b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
-        );
-        assert_ne!(value, fresh_traceparent());
     }
 }

@@ -34,7 +34,7 @@ const LIST_DEADLINE: Duration = Duration::from_secs(5);
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     /// `None`: each call is sent alone.
-    pub(crate) gatherer: Option<Arc<Gatherer>>,
+    pub(crate) gatherer: Option<Gatherer>,
     /// `None`: reads go to the leader.
     pub(crate) nearby: Option<Arc<Nearby>>,
 }
@@ -84,7 +84,7 @@ impl Client {
         (connector.parties.token, admin_connector.parties.token) = (token.clone(), token);
         let start = crate::backoff::draw_index(config.endpoints.len());
         let accounts = Endpoints::new(&config.endpoints, connector.clone(), start)?;
-        let followers = Endpoints::followers(&config.endpoints, connector.clone(), start)?;
+        let followers = Endpoints::followers(&config.endpoints, connector, start)?;
         let admin = if config.admin_endpoints.is_empty() {
             None
         } else {
@@ -95,7 +95,7 @@ impl Client {
             )?)
         };
         let client = Client {
-            gatherer: Some(Arc::new(Gatherer::new(connector.parties, Lone::Alone))),
+            gatherer: Some(Gatherer::new(&accounts, None, Lone::Alone)),
             nearby: None,
             shared: Arc::new(Shared {
                 config,
@@ -112,8 +112,9 @@ impl Client {
     }
 
     /// A clone that spreads its reads over all voters, or over all nodes of the caller's region if
-    /// it has one. The reads are as fresh as before. A node that is slow or fails gets none for a
-    /// while. Must run within a Tokio runtime.
+    /// it has one. The leader gets fewer reads the more changes this clone makes. The reads are as
+    /// fresh as before. A node that is slow or fails gets none for a while. Must run within a Tokio
+    /// runtime.
     #[must_use]
     pub fn spreading_reads(&self) -> Client {
         let near = self.nearby.as_ref().map(|nearby| nearby.caller.clone());
@@ -125,7 +126,11 @@ impl Client {
             self.shared.accounts.connector(),
             crate::backoff::draw_index(1 << 16),
         );
-        self.nearby = Some(Arc::new(Nearby::new(near, spreads, connector.clone(), turn)));
+        let nearby = Arc::new(Nearby::new(near, spreads, connector.clone(), turn));
+        if let Some(gatherer) = &mut self.gatherer {
+            gatherer.read_from(&self.shared.accounts, nearby.clone());
+        }
+        self.nearby = Some(nearby);
         self.nearby();
         self
     }

@@ -30,14 +30,13 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
 use crate::backoff;
-use crate::call::{
-    DISK_FULL, LEADER_HINT, annotate, error_of, fresh_traceparent, learn, leave_sampling_to_node, text,
-};
+use crate::call::{DISK_FULL, LEADER_HINT, error_of, learn, text};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
 use crate::methods::account_service;
 use crate::token::TokenSource;
+use crate::trace::Trace;
 use window::{BATCH_ITEMS_MAX, Window};
 
 /// The options of an import.
@@ -338,8 +337,8 @@ impl Import {
             Some((message, queue))
         });
         let mut request = Request::new(outgoing);
-        annotate(request.metadata_mut(), parties, &fresh_traceparent())?;
-        leave_sampling_to_node(request.metadata_mut());
+        Trace::fresh().add_to(request.metadata_mut());
+        parties.add_to(request.metadata_mut())?;
         let opening = async {
             let mut service = account_service(target.channel);
             let response = service.import_accounts(request).await;

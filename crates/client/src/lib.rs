@@ -47,6 +47,7 @@ mod sessions;
 mod state_export;
 mod stream;
 mod token;
+mod trace;
 mod transport;
 
 pub use backoff::Backoff;

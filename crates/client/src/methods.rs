@@ -71,7 +71,7 @@ impl Client {
             if let Some(nearby) = self.nearby.as_ref().filter(|_| effect != Effect::Read) {
                 nearby.note_change();
             }
-            Ok((self.call(options, effect), self.gatherer.as_deref()))
+            Ok((self.call(options, effect), self.gatherer.as_ref()))
         } else {
             Ok((self.admin_call(options, effect)?, None))
         }

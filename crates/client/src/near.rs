@@ -1,11 +1,13 @@
 //! Chooses a near node for a read: one of the caller's zone, or else of its region.
 //!
-//! The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
-//! much slower than another near node, or has stopped answering. Without a near node that is well,
-//! reads go where they would go without a zone.
+//! A batch or a lone read goes to the node that has been given the least work. One that has failed
+//! is left out for a while. So is one that is much slower than another near node, or has stopped
+//! answering. Without a near node that is well, reads go where they would go without a zone.
 //!
 //! A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
+//! It also counts the changes that it gives the leader, so that all nodes are equally busy.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_api::v1;
@@ -14,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use crate::endpoints::{Target, canonical_address};
+use crate::endpoints::{Endpoints, Target, canonical_address};
 use crate::transport::Connector;
 
 /// How long the list of nodes is used.
@@ -29,12 +31,12 @@ const SLOW_MARGIN: Duration = Duration::from_millis(10);
 /// A node has stopped answering if calls have waited this much longer than a slow one takes.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// How many reads in a row go to one node if they are spread, so that they can share a batch.
-const RUN: usize = 32;
-/// The leader also makes the changes. So it is spared this many spread reads for each, and at most
-/// [`SPARED_MAX`] after a burst.
-const SPARED_PER_CHANGE: usize = 16;
-const SPARED_MAX: usize = 256;
+/// A change costs the leader as much as this many reads, beyond what it costs a follower.
+const READS_PER_CHANGE: usize = 5;
+/// How much work a node can be ahead of the others, in reads. So a burst is soon forgotten.
+const LEAD_MAX: usize = 1_000;
+/// A node is chosen after it was passed over this often, so that its latency stays known.
+const PASSES_MAX: usize = 32;
 
 /// Where the caller runs, with the names of the settings `node.zone` and `node.region`. An empty
 /// name means none. Without a region, that of the zone's nodes is used.
@@ -51,6 +53,8 @@ pub(crate) struct Nearby {
     pub(crate) caller: Near,
     pub(crate) spreads: bool,
     connector: Connector,
+    /// The changes that are not yet counted as the leader's work.
+    changes: AtomicUsize,
     state: Mutex<State>,
     /// Whether the first attempt to get the list has ended.
     pub(crate) has_asked: watch::Sender<bool>,
@@ -58,10 +62,8 @@ pub(crate) struct Nearby {
 
 struct State {
     nodes: Vec<Node>,
-    /// Counts the choices, so that the nodes take turns.
+    /// Decides between nodes with the same work.
     turn: usize,
-    /// How many of the next reads avoid the leader.
-    spared: usize,
     /// When the list was last asked for.
     asked: Option<Instant>,
 }
@@ -71,6 +73,15 @@ struct Node {
     channel: Channel,
     is_in_zone: bool,
     health: Health,
+    load: Load,
+}
+
+#[derive(Default)]
+struct Load {
+    /// How much more work it has been given than the least busy node, in reads.
+    lead: usize,
+    /// How often in a row another node was chosen.
+    passes: usize,
 }
 
 #[derive(Default)]
@@ -82,6 +93,8 @@ struct Health {
     timed: Option<Instant>,
     /// The attempts in progress, and since when none of them has been answered.
     waiting: Option<(usize, Instant)>,
+    /// How many attempts have begun since the last answer.
+    unanswered: usize,
     rests_until: Option<Instant>,
 }
 
@@ -89,6 +102,16 @@ impl Health {
     /// The fastest of the last answers, because some reads are slow on any node.
     fn latency(&self) -> Option<Duration> {
         self.took.into_iter().min().flatten()
+    }
+
+    /// How long attempts have waited without any answer.
+    fn silence(&self, now: Instant) -> Duration {
+        self.waiting.map_or(Duration::ZERO, |(_, since)| now - since)
+    }
+
+    /// Whether it may be frozen. A single attempt without an answer may just be a slow read.
+    fn is_late(&self, now: Instant, slow: Duration) -> bool {
+        self.unanswered > 1 && self.silence(now) > slow
     }
 
     fn rest(&mut self) {
@@ -109,13 +132,13 @@ impl Nearby {
         let state = State {
             nodes: Vec::new(),
             turn,
-            spared: 0,
             asked: None,
         };
         Nearby {
             caller,
             spreads,
             connector,
+            changes: AtomicUsize::new(0),
             state: Mutex::new(state),
             has_asked: watch::channel(false).0,
         }
@@ -164,12 +187,21 @@ impl Nearby {
             if state.nodes.iter().any(|node| node.address == address) {
                 continue;
             }
-            let (channel, health) = match known.iter().position(|node| node.address == address) {
+            let (channel, health, load) = match known.iter().position(|node| node.address == address) {
                 Some(at) => {
-                    let Node { channel, health, .. } = known.swap_remove(at);
-                    (Ok(channel), health)
+                    let Node {
+                        channel,
+                        health,
+                        load,
+                        ..
+                    } = known.swap_remove(at);
+                    (Ok(channel), health, load)
                 }
-                None => (self.connector.channel(&address), Health::default()),
+                None => (
+                    self.connector.channel(&address),
+                    Health::default(),
+                    Load::default(),
+                ),
             };
             let is_in_zone = is_in_zone(at) && !self.spreads;
             state.nodes.extend(channel.ok().map(|channel| Node {
@@ -177,6 +209,7 @@ impl Nearby {
                 channel,
                 is_in_zone,
                 health,
+                load,
             }));
         }
     }
@@ -184,34 +217,53 @@ impl Nearby {
     /// Notes that the leader gets a change.
     pub(crate) fn note_change(&self) {
         if self.spreads {
-            let spared = &mut self.state.lock().spared;
-            *spared = SPARED_MAX.min(*spared + SPARED_PER_CHANGE);
+            self.changes.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Whether the next read should avoid the leader.
-    pub(crate) fn spares_leader(&self) -> bool {
-        let spared = &mut self.state.lock().spared;
-        std::mem::replace(spared, spared.saturating_sub(1)) > 0
+    /// Notes that a read in a batch has failed because of this node.
+    pub(crate) fn failed(&self, address: &str) {
+        let mut state = self.state.lock();
+        if let Some(node) = state
+            .node(address)
+            .filter(|node| node.health.rests_until.is_none())
+        {
+            node.health.rest();
+        }
     }
 
-    /// The near node for the next attempt, if one is well. `shunned` is used only if no other is.
-    pub(crate) fn pick(&self, shunned: Option<&str>) -> Option<(Target, Attempt<'_>)> {
+    /// The near node for this many reads, if one is well. With `avoids_leader`, it is the leader
+    /// only if no other is.
+    fn pick(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(Target, Attempt<'_>)> {
         let (mut state, now) = (self.state.lock(), Instant::now());
-        state.rest_slow_nodes(now);
-        state.turn = state.turn.wrapping_add(1);
+        let slow = state.rest_slow_nodes(now);
+        let changes = self.changes.swap(0, Ordering::Relaxed);
+        if let Some(Node { load, .. }) = leader.and_then(|leader| state.node(leader)) {
+            load.lead = load.lead.saturating_add(changes.saturating_mul(READS_PER_CHANGE));
+        }
+        let shunned = leader.filter(|_| avoids_leader);
         let rank = |node: &Node| {
             let is_well = node.health.rests_until.is_none();
             is_well.then_some((Some(&*node.address) != shunned, node.is_in_zone))
         };
         let best = Some(state.nodes.iter().filter_map(rank).max()?);
-        let turn = state.turn / if self.spreads { RUN } else { 1 };
-        let turn = turn % state.nodes.iter().filter(|node| rank(node) == best).count();
-        let node = state
-            .nodes
-            .iter_mut()
-            .filter(|node| rank(node) == best)
-            .nth(turn)?;
+        let turn = state.turn;
+        let mut candidates = Vec::from_iter(state.nodes.iter_mut().filter(|node| rank(node) == best));
+        let least = candidates.iter().map(|node| node.load.lead).min()?;
+        for Node { load, .. } in &mut candidates {
+            load.lead = LEAD_MAX.min(load.lead - least);
+            load.passes += 1;
+        }
+        let first = turn % candidates.len();
+        candidates.rotate_left(first);
+        // A frozen node would soon hold the reads of all callers.
+        let node = candidates.into_iter().min_by_key(|node| {
+            let is_late = node.health.is_late(now, slow);
+            (is_late, node.load.passes <= PASSES_MAX, node.load.lead)
+        })?;
+        node.load.lead += reads;
+        node.load.passes = 0;
+        node.health.unanswered += 1;
         node.health.waiting.get_or_insert((0, now)).0 += 1;
         let target = Target {
             address: node.address.clone(),
@@ -226,19 +278,37 @@ impl Nearby {
     }
 }
 
+/// The node for this many calls in one request: a near one if one is well, or else an endpoint.
+pub(crate) fn choose<'a>(
+    nearby: Option<&'a Nearby>,
+    endpoints: &Endpoints,
+    calls: usize,
+) -> (Target, Option<Attempt<'a>>) {
+    let pick =
+        |nearby: &'a Nearby| nearby.pick(endpoints.leader().as_deref(), endpoints.avoids_leader, calls);
+    match nearby.and_then(pick) {
+        Some((target, attempt)) => (target, Some(attempt)),
+        None => (endpoints.pick(), None),
+    }
+}
+
 impl State {
-    fn rest_slow_nodes(&mut self, now: Instant) {
+    fn node(&mut self, address: &str) -> Option<&mut Node> {
+        self.nodes.iter_mut().find(|node| node.address == address)
+    }
+
+    /// Returns the latency above which a node is slow.
+    fn rest_slow_nodes(&mut self, now: Instant) -> Duration {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_FACTOR + SLOW_MARGIN;
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
-            let is_silent = health
-                .waiting
-                .is_some_and(|(_, since)| now - since > slow + SILENCE_MAX);
+            let is_silent = health.silence(now) > slow + SILENCE_MAX;
             if health.rests_until.is_none() && (is_silent || health.latency() > Some(slow)) {
                 health.rest();
             }
         }
+        slow
     }
 }
 
@@ -255,12 +325,12 @@ impl Attempt<'_> {
                 (health.took[0], health.timed) = (Some(now - self.began), Some(now));
             }
             health.waiting = health.waiting.map(|(attempts, _)| (attempts, now));
+            health.unanswered = 0;
         });
     }
 
     fn change(&self, change: impl FnOnce(&mut Health)) {
-        let mut state = self.nearby.state.lock();
-        if let Some(node) = state.nodes.iter_mut().find(|node| node.address == self.address) {
+        if let Some(node) = self.nearby.state.lock().node(&self.address) {
             change(&mut node.health);
         }
     }
@@ -322,7 +392,7 @@ mod tests {
     /// The nodes that ten reads go to. `takes_ms` returns `None` for a node that fails.
     async fn used(nearby: &Nearby, takes_ms: fn(&str) -> Option<u64>) -> String {
         let mut used = std::collections::BTreeSet::new();
-        for (target, attempt) in (0..10).filter_map(|_| nearby.pick(None)) {
+        for (target, attempt) in (0..10).filter_map(|_| nearby.pick(None, false, 1)) {
             let took = takes_ms(&target.address);
             tokio::time::sleep(Duration::from_millis(took.unwrap_or(0))).await;
             attempt.end(took.is_none());
@@ -340,7 +410,10 @@ mod tests {
             "a:1 a:2 b:1"
         );
         assert_eq!(used(&nearby, |_| None).await, "b:1");
-        assert!(nearby.pick(None).is_none(), "another region is not near");
+        assert!(
+            nearby.pick(None, false, 1).is_none(),
+            "another region is not near"
+        );
         tokio::time::sleep(REST).await;
         assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
     }
@@ -349,31 +422,50 @@ mod tests {
     async fn spread_reads_go_to_all_voters_or_to_the_whole_region() {
         for (zone, expected) in [("", "a:1 a:2 b:1"), ("a", "a:1 a:2 b:1"), ("c", "c:1")] {
             let nearby = nearby_in(zone, true);
-            let picked = (0..3 * RUN).map(|_| nearby.pick(None).unwrap().0.address);
+            let picked = (0..3).map(|_| nearby.pick(None, false, 1).unwrap().0.address);
             let picked = std::collections::BTreeSet::from_iter(picked);
             assert_eq!(Vec::from_iter(picked).join(" "), expected);
         }
     }
 
-    #[tokio::test]
-    async fn changes_spare_the_leader_some_spread_reads() {
-        let spared = |spreads, changes| {
-            let nearby = nearby_in("a", spreads);
-            (0..changes).for_each(|_| nearby.note_change());
-            (0..1_000).filter(|_| nearby.spares_leader()).count()
-        };
-        assert_eq!(
-            [0, 2, 100].map(|changes| spared(true, changes)),
-            [0, 32, SPARED_MAX]
+    /// The reads of `a:1`, which leads, and of `a:2` and `b:1`. Batches have 10 and 50 reads.
+    fn shares(nearby: &Nearby, batches: usize, changes_per_batch: usize) -> [usize; 3] {
+        let mut picked = Vec::new();
+        for reads in [10, 50].into_iter().cycle().take(batches) {
+            (0..changes_per_batch).for_each(|_| nearby.note_change());
+            picked.push((nearby.pick(Some("a:1"), false, reads).unwrap().0.address, reads));
+        }
+        ["a:1", "a:2", "b:1"].map(|node| picked.iter().filter(|to| to.0 == node).map(|to| to.1).sum())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_count_as_work_of_the_leader_if_reads_are_spread() {
+        for changes in [0, 1, 2] {
+            let [leader, second, third] = shares(&nearby_in("a", true), 1_000, changes);
+            let work = [leader + 1_000 * changes * READS_PER_CHANGE, second, third];
+            assert!(work.iter().all(|one| one.abs_diff(third) <= 60), "{work:?}");
+        }
+        let [leader, second, third] = shares(&nearby_in("a", false), 1_000, 2);
+        assert!(
+            leader.abs_diff(second) <= 50 && third == 0,
+            "{leader} {second} {third}"
         );
-        assert_eq!(spared(false, 2), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_with_many_changes_is_still_measured_and_soon_has_its_share_again() {
+        let nearby = nearby_in("a", true);
+        let [leader, ..] = shares(&nearby, 10 * (PASSES_MAX + 1), 100);
+        assert!((100..=500).contains(&leader), "{leader}");
+        let [leader, second, _] = shares(&nearby, 1_000, 0);
+        assert!(second - leader <= LEAD_MAX + 100, "{leader} {second}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_batch_does_not_make_a_node_slow() {
         let nearby = nearby();
         used(&nearby, |_| Some(1)).await;
-        let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick(Some("a:2"))));
+        let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick(Some("a:2"), true, 1)));
         tokio::time::sleep(Duration::from_millis(100)).await;
         batch.into_iter().for_each(|(_, attempt)| attempt.end(false));
         assert_eq!(used(&nearby, |_| Some(1)).await, "a:1 a:2");
@@ -385,7 +477,7 @@ mod tests {
         let one_is_slow = |node: &str| Some(if node == "a:1" { 50 } else { 1 });
         used(&nearby, one_is_slow).await;
         assert_eq!(used(&nearby, one_is_slow).await, "a:2");
-        let _unanswered = nearby.pick(None);
+        let _unanswered = nearby.pick(None, false, 1);
         tokio::time::sleep(SILENCE_MAX * 2).await;
         assert_eq!(used(&nearby, |_| Some(1)).await, "b:1");
     }

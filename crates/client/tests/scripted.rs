@@ -4,7 +4,9 @@
 mod batch;
 mod exports;
 mod imports;
+mod lanes;
 mod server;
+mod voters;
 
 use std::time::{Duration, Instant};
 

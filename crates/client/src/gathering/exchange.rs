@@ -1,0 +1,185 @@
+//! One batch on its way: chooses the node, sends the request, and gives each call its answer.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_api::errors::{ErrorView, OutcomeView};
+use holdfast_api::v1;
+use holdfast_api::v1::batch_service_client::BatchServiceClient;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Code, Request, Status};
+
+use crate::call::LEADER_HINT;
+use crate::client::ANSWER_BYTES_MAX;
+use crate::endpoints::{Endpoints, Target};
+use crate::near::{self, Attempt, Nearby};
+use crate::trace::Trace;
+
+/// How long a node that lacks the method gets single calls. It may be upgraded by then.
+const UNSUPPORTED: Duration = Duration::from_secs(60);
+/// By this time after the last deadline, each call of a batch has ended by itself.
+const OVERDUE: Duration = Duration::from_secs(1);
+
+/// What becomes of a call. `None`: it was not carried out, and must be sent alone.
+type Reply = Option<Result<Bytes, Status>>;
+
+/// A call that waits for its batch to leave.
+pub(super) struct Waiting {
+    pub(super) call: v1::BatchedCall,
+    pub(super) deadline: Instant,
+    pub(super) reply: oneshot::Sender<Reply>,
+}
+
+/// The nodes to which the batches of a lane go.
+pub(super) struct Route {
+    endpoints: Endpoints,
+    nearby: Option<Arc<Nearby>>,
+    /// The addresses that lack the method, and until when they get no batch.
+    unsupported: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl Route {
+    pub(super) fn new(endpoints: Endpoints, nearby: Option<Arc<Nearby>>) -> Self {
+        Route {
+            endpoints,
+            nearby,
+            unsupported: Mutex::default(),
+        }
+    }
+
+    /// Sends the calls to one node, which it names in `node`. Drops `unanswered` at the first
+    /// answer or error.
+    pub(super) async fn send(
+        &self,
+        mut batch: Vec<Waiting>,
+        node: &OnceLock<String>,
+        unanswered: Option<oneshot::Sender<()>>,
+    ) {
+        batch.retain(|call| !call.reply.is_closed());
+        let Some(deadline) = batch.iter().map(|call| call.deadline).max() else {
+            return;
+        };
+        let (target, near) = near::choose(self.nearby.as_deref(), &self.endpoints, batch.len());
+        node.get_or_init(|| target.address.clone());
+        let now = Instant::now();
+        let with_timeout = |waiting: Waiting| {
+            let left = waiting.deadline.saturating_duration_since(now).as_millis();
+            let call = v1::BatchedCall {
+                timeout_ms: u32::try_from(left).unwrap_or(u32::MAX).max(1),
+                ..waiting.call
+            };
+            (call, Some(waiting.reply))
+        };
+        let (calls, replies) = batch.into_iter().map(with_timeout).unzip();
+        let mut exchange = Exchange {
+            route: self,
+            replies,
+            near,
+            unanswered,
+        };
+        let limit = deadline.saturating_duration_since(now) + OVERDUE;
+        if let Ok(Err(rest)) = tokio::time::timeout(limit, exchange.run(target, calls)).await {
+            for reply in exchange.replies.into_iter().flatten() {
+                // The caller may have left, here and below.
+                drop(reply.send(rest.clone().map(Err)));
+            }
+        }
+    }
+
+    fn lacks_batches(&self, address: &str) -> bool {
+        let mut unsupported = self.unsupported.lock();
+        unsupported.retain(|_, until| Instant::now() < *until);
+        unsupported.contains_key(address)
+    }
+
+    /// The error of each call of a batch that was refused. `None`: they must be sent alone.
+    fn refusal(&self, address: String, status: Status) -> Option<Status> {
+        if status.code() == Code::Unimplemented {
+            self.unsupported
+                .lock()
+                .insert(address, Instant::now() + UNSUPPORTED);
+            return None;
+        }
+        // Alone, each call gets its own answer.
+        let has_not_begun =
+            ErrorView::of(&status).is_some_and(|view| view.outcome == OutcomeView::NotApplied);
+        (!has_not_begun).then_some(status)
+    }
+}
+
+struct Exchange<'r> {
+    route: &'r Route,
+    /// By the position of the call. An answered one is `None`.
+    replies: Vec<Option<oneshot::Sender<Reply>>>,
+    /// Times the node from the departure of the batch to its first answer.
+    near: Option<Attempt<'r>>,
+    unanswered: Option<oneshot::Sender<()>>,
+}
+
+impl Exchange<'_> {
+    /// Fails with the error of the calls that have no answer, or with `None` to have them sent alone.
+    async fn run(&mut self, target: Target, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
+        let (route, parties) = (self.route, self.route.endpoints.parties());
+        if route.lacks_batches(&target.address) {
+            return Err(None);
+        }
+        let mut request = Request::new(v1::BatchRequest { calls });
+        // Alone, each call reports why there is no token.
+        parties.add_to(request.metadata_mut()).map_err(|_| None)?;
+        Trace::fresh().add_to(request.metadata_mut());
+        let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let opened = stub.batch(request).await;
+        parties.hear(&opened);
+        let mut answers = opened
+            .map_err(|status| route.refusal(target.address, status))?
+            .into_inner();
+        // The calls have begun, whatever the details say about the outcome.
+        let broken =
+            |status: Status| Status::unavailable(format!("the batch broke off: {}", status.message()));
+        while let Some(response) = answers.message().await.map_err(broken)? {
+            self.deliver(response.answers);
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, answers: Vec<v1::BatchedAnswer>) {
+        // A call that has failed reports that itself, and judges the leader that its error names.
+        if let Some(near) = self.near.take() {
+            near.end(false);
+        }
+        let names_leader = |answer: &&v1::BatchedAnswer| answer.code == 0 && !answer.leader.is_empty();
+        if let Some(answer) = answers.iter().rfind(names_leader) {
+            self.route.endpoints.leader_may_be(&answer.leader);
+        }
+        for answer in answers {
+            if let Some(reply) = self.replies.get_mut(answer.index as usize).and_then(Option::take) {
+                drop(reply.send(Some(as_if_alone(answer))));
+            }
+        }
+        self.unanswered = None;
+    }
+}
+
+fn as_if_alone(answer: v1::BatchedAnswer) -> Result<Bytes, Status> {
+    let code = Code::from_i32(answer.code);
+    if code == Code::Ok {
+        return Ok(answer.response);
+    }
+    let mut metadata = MetadataMap::new();
+    if !answer.leader.is_empty()
+        && let Ok(leader) = MetadataValue::try_from(answer.leader)
+    {
+        metadata.insert(LEADER_HINT, leader);
+    }
+    Err(Status::with_details_and_metadata(
+        code,
+        answer.message,
+        answer.details,
+        metadata,
+    ))
+}

@@ -1,0 +1,131 @@
+//! A queue of calls that limits its batches in flight.
+//!
+//! A batch costs a node about as much as 30 cached reads. So under load, the backlog should form
+//! here, where it makes the next batch larger. A batch needs a slot to leave, and keeps the slot
+//! until its first answer. Waiting for the last answer would let one slow call hold up all others.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use holdfast_api::BATCH_ITEMS_MAX;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::exchange::{Route, Waiting};
+
+/// How many batches may be without an answer. With two, the node works on one while the client
+/// reads the answers of the other.
+const SLOTS: usize = 2;
+/// How long a batch keeps its slot at most, because its node may be frozen. So no call waits longer.
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
+
+pub(super) struct Lane {
+    route: Route,
+    slots: Semaphore,
+    /// The number of calls that are under way, with or without a batch.
+    running: AtomicUsize,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    next: Batch,
+    /// Whether a [`Sender`] will take the next batch.
+    has_sender: bool,
+}
+
+#[derive(Default)]
+struct Batch {
+    calls: Vec<Waiting>,
+    /// The address of its node, once it has left.
+    node: Arc<OnceLock<String>>,
+}
+
+/// Counts a call as under way until it is dropped.
+pub(crate) struct Running<'l> {
+    count: &'l AtomicUsize,
+    /// Whether no other call of the lane was under way when it began.
+    pub(super) is_lone: bool,
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Lane {
+    pub(super) fn new(route: Route) -> Arc<Self> {
+        Arc::new(Lane {
+            route,
+            slots: Semaphore::new(SLOTS),
+            running: AtomicUsize::new(0),
+            queue: Mutex::default(),
+        })
+    }
+
+    pub(super) fn enter(&self) -> Running<'_> {
+        Running {
+            count: &self.running,
+            is_lone: self.running.fetch_add(1, Ordering::Relaxed) == 0,
+        }
+    }
+
+    /// Adds a call to the next batch. Returns where that batch will name its node.
+    pub(super) fn add(self: &Arc<Self>, call: Waiting) -> Arc<OnceLock<String>> {
+        let mut queue = self.queue.lock();
+        let node = queue.next.node.clone();
+        queue.next.calls.push(call);
+        if queue.next.calls.len() == BATCH_ITEMS_MAX {
+            // A full batch needs no slot, because waiting cannot make it larger.
+            let (lane, full) = (self.clone(), std::mem::take(&mut queue.next));
+            drop(queue);
+            tokio::spawn(async move { lane.route.send(full.calls, &full.node, None).await });
+        } else if !std::mem::replace(&mut queue.has_sender, true) {
+            drop(queue);
+            let sender = Sender {
+                lane: self.clone(),
+                has_taken: false,
+            };
+            tokio::spawn(sender.run());
+        }
+        node
+    }
+
+    fn take(&self) -> Batch {
+        std::mem::take(&mut *self.queue.lock()).next
+    }
+}
+
+/// The task that waits for a slot, and sends what has arrived by then.
+struct Sender {
+    lane: Arc<Lane>,
+    has_taken: bool,
+}
+
+impl Sender {
+    async fn run(mut self) {
+        let slot = self.lane.slots.acquire().await;
+        // Tasks that were woken together make their calls first.
+        tokio::task::yield_now().await;
+        let batch = self.lane.take();
+        self.has_taken = true;
+        let (unanswered, answered) = oneshot::channel();
+        let keep_slot = async {
+            drop(tokio::time::timeout(WAIT_MAX, answered).await);
+            drop(slot);
+        };
+        let send = self.lane.route.send(batch.calls, &batch.node, Some(unanswered));
+        futures::future::join(send, keep_slot).await;
+    }
+}
+
+impl Drop for Sender {
+    /// A task ends with its runtime, and the client may still be used in another one.
+    fn drop(&mut self) {
+        if !self.has_taken {
+            drop(self.lane.take());
+        }
+    }
+}
