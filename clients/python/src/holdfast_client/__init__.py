@@ -1,8 +1,9 @@
 """The client of Holdfast: `Client` blocks, and `AsyncClient` is for asyncio.
 
 Both are one implementation. `_caller` repeats any method of the API as its options in the protocol
-allow, `_nodes` chooses the node, and `_gather` combines concurrent calls into batches. `_async` puts
-the typed calls, pages and the watch on top, and `_blocking` runs that in a background thread.
+allow, `_nodes` chooses the node, `_lane` limits the requests in flight, and `_gather` combines
+concurrent calls into batches. `_async` puts the typed calls, pages and the watch on top, and
+`_blocking` runs that in a background thread.
 """
 
 from . import v1

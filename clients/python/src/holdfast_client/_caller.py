@@ -15,7 +15,8 @@ from ._calls import Call, Options, backoff
 from ._channels import Connection
 from ._config import Config
 from ._errors import Failure, HoldfastError
-from ._gather import Gather
+from ._gather import Gather, fits_in_batch
+from ._lane import Lane
 from ._near import Nearby
 from ._nodes import Nodes
 from ._observe import Attempt, log, tell
@@ -50,6 +51,8 @@ class Caller:
         self._nearby = None
         if config.zone or config.region or config.spread_reads:
             self._nearby = Nearby(config, self._client_ports.answers)
+        self._read_lane = Lane(lambda reads: self._choose(self._client_ports, self._nearby, reads))
+        self._change_lane = Lane(lambda _: self._client_ports.pick(follower=False))
         self._listing: asyncio.Task[None] | None = None
         self._probes: dict[str, asyncio.Task[None]] = {}
 
@@ -67,7 +70,10 @@ class Caller:
         turns = self._reads if call.is_read else self._changes
         await turns.take(call)
         try:
-            return await self._repeat(call, self._gather.send)
+            if not fits_in_batch(call):
+                return await self._repeat(call, self.wire.send)
+            lane = self._read_lane if call.is_read else self._change_lane
+            return await self._repeat(call, self._gather.send, None if call.node else lane)
         finally:
             turns.give_back()
 
@@ -89,7 +95,8 @@ class Caller:
         finally:
             stream.close()
 
-    async def _repeat(self, call: Call, send: "_Send") -> Any:
+    async def _repeat(self, call: Call, send: "_Send", lane: Lane | None = None) -> Any:
+        """The first attempt waits in `lane`, which then also chooses its node."""
         nodes = self._nodes_for(call)
         if not nodes and not call.node:
             raise ValueError(f"{call.method.path} needs admin_endpoints (HOLDFAST_ADMIN_ENDPOINTS)")
@@ -116,13 +123,22 @@ class Caller:
             # A close must not hide that a change may have happened.
             if self.channels.closed and call.may_have_applied and not call.is_read:
                 break
-            # Streams leave the leader its time for writes.
-            avoids_leader = is_stream or (nearby is not None and nearby.spares_leader())
-            near = nearby.pick(nodes.leader if avoids_leader else None) if nearby else None
-            address = call.node or near or nodes.pick(follower=is_stream)
+            departure = None
+            if lane and not call.attempts:
+                departure = await lane.join(min(call.left(), patience))
+            if departure:
+                address = departure.address
+            else:
+                address = call.node or self._choose(nodes, nearby, 1, is_stream=is_stream)
             limit = min(call.left(), patience) if call.is_repeatable else call.left()
-            with nearby.timing(address) if nearby else contextlib.nullcontext():
-                result = await self._attempt(call, send, address, limit)
+            # A lone call need not wait for others a second time.
+            way = self.wire.send if departure and departure.size == 1 else send
+            try:
+                with nearby.timing(address) if nearby else contextlib.nullcontext():
+                    result = await self._attempt(call, way, address, limit)
+            finally:
+                if lane and departure:
+                    lane.ended(departure)
             if not isinstance(failure := result, Failure):
                 call.answered(result)
                 return result
@@ -144,6 +160,14 @@ class Caller:
                     break
                 await asyncio.sleep(wait)
         raise call.error()
+
+    def _choose(
+        self, nodes: Nodes, nearby: Nearby | None, calls: int, *, is_stream: bool = False
+    ) -> str:
+        """The node for so many calls in one request."""
+        # Streams leave the leader its time for writes.
+        near = nearby.pick(nodes.leader, avoids_leader=is_stream, reads=calls) if nearby else None
+        return near or nodes.pick(follower=is_stream)
 
     async def _authorize(self, call: Call) -> bool:
         """Gives the call the token for its next attempt. False: it must not be sent."""

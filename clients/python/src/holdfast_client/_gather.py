@@ -1,8 +1,8 @@
 """Sends the concurrent calls of any batchable method in one request.
 
-Only the sending of a call's first attempt changes. So deadlines, request IDs, traces, the choice of
-a node and retries are those of a single call. A batch takes what one turn of the event loop has
-brought for a connection, so batches grow with the load. No batch waits for another.
+Only the sending of a call's first attempt changes. So deadlines, request IDs, traces and retries
+are those of a single call. A batch takes what one turn of the event loop has brought for a
+connection. `_lane` decides which calls arrive together.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from ._errors import Failure
 from ._secrets import Secret
 from ._wire import LEADER, Reply, Wire, from_thread, resolve
 
-_BATCH_CALLS_MAX = 100
+BATCH_CALLS_MAX = 100
 # A larger request is sent alone. So a full batch is within the lowest limit that a node can have.
 _REQUEST_BYTES_MAX = 4 << 10
 # How long a node that lacks the method gets single calls. It may be upgraded by then.
@@ -39,6 +39,11 @@ class _Waiting(NamedTuple):
     """None: the call was not carried out, and must be sent alone."""
 
 
+def fits_in_batch(call: Call) -> bool:
+    """Whether a batch can carry the call, if its node knows batches."""
+    return call.method.rules.batchable and call.request.ByteSize() <= _REQUEST_BYTES_MAX
+
+
 class Gather:
     def __init__(self, wire: Wire, config: Config) -> None:
         self._wire, self._config = wire, config
@@ -46,8 +51,7 @@ class Gather:
 
     async def send(self, call: Call, connection: Connection, limit: float) -> Reply:
         now = time.monotonic()
-        is_large = call.request.ByteSize() > _REQUEST_BYTES_MAX
-        if call.attempts > 1 or is_large or now < connection.lacks_batches_until:
+        if call.attempts > 1 or now < connection.lacks_batches_until:
             return await self._wire.send(call, connection, limit)
         loop = asyncio.get_running_loop()
         own = _Waiting(call, now + limit, loop.create_future())
@@ -75,8 +79,8 @@ class Gather:
             self._in_batches(connection, waiting)
 
     def _in_batches(self, connection: Connection, waiting: list[_Waiting]) -> None:
-        for start in range(0, len(waiting), _BATCH_CALLS_MAX):
-            calls = waiting[start : start + _BATCH_CALLS_MAX]
+        for start in range(0, len(waiting), BATCH_CALLS_MAX):
+            calls = waiting[start : start + BATCH_CALLS_MAX]
             if len(calls) > 1 and not self._wire.channels.closed:
                 _Batch(self._wire, self._config, connection, calls).start()
             else:

@@ -1,10 +1,11 @@
 """Chooses a near node for a read: one of the caller's zone, or else of its region.
 
-The nodes of a zone take turns. One that has failed is left out for a while. So is one that is much
-slower than another near node, or has stopped answering. Without a near node that is well, reads go
-where they would go without a zone.
+A batch or a lone read goes to the node that has been given the least work. One that has failed is
+left out for a while. So is one that is much slower than another near node, or has stopped
+answering. Without a near node that is well, reads go where they would go without a zone.
 
 A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
+It also counts the changes that it gives the leader, so that all nodes are equally busy.
 """
 
 import math
@@ -26,9 +27,12 @@ _REST_S = 5
 _SLOW_FACTOR = 3
 _SLOW_MARGIN_S = 0.01
 _SILENCE_S_MAX = 0.5
-# The leader also makes the changes. So it is spared this many spread reads for each.
-_SPARED_PER_CHANGE = 16
-_SPARED_MAX = 256
+# A change costs the leader as much as this many reads, beyond what it costs a follower.
+_READS_PER_CHANGE = 5
+# How much work a node can be ahead of the others, in reads. So a burst is soon forgotten.
+_LEAD_MAX = 1000
+# A node is chosen after it was passed over this often, so that its latency stays known.
+_PASSES_MAX = 32
 _ANSWERS_KEPT = 4
 
 
@@ -41,6 +45,19 @@ class _Node:
     waiting: int = 0
     silent_since: float = 0
     rests_until: float = -math.inf
+    unanswered: int = 0
+    """How many requests it has been given since its last answer."""
+    lead: int = 0
+    """How much more work it has been given than the least busy node, in reads."""
+    passes: int = 0
+    """How often in a row another node was chosen."""
+
+    def silence(self, now: float) -> float:
+        return now - self.silent_since if self.waiting else 0
+
+    def is_late(self, now: float, slow: float) -> bool:
+        """Whether it may be frozen. A single request without an answer may just be a slow read."""
+        return self.unanswered > 1 and self.silence(now) > slow
 
     def rest(self) -> None:
         self.took.clear()
@@ -55,7 +72,7 @@ class Nearby:
         self._spreads = config.spread_reads
         self._nodes: dict[str, _Node] = {}
         self._turn = random.randrange(1 << 16)
-        self._spared = 0
+        self._changes = 0
         self._asked_at = -math.inf
 
     def wants_list(self) -> bool:
@@ -87,25 +104,38 @@ class Nearby:
     def note_change(self) -> None:
         """Notes that the leader gets a change."""
         if self._spreads:
-            self._spared = min(_SPARED_MAX, self._spared + _SPARED_PER_CHANGE)
+            self._changes += 1
 
-    def spares_leader(self) -> bool:
-        """Whether the next read should avoid the leader."""
-        spares, self._spared = self._spared > 0, max(0, self._spared - 1)
-        return spares
-
-    def pick(self, shunned: str | None) -> str | None:
-        """A near node that is well. It is `shunned` only if there is no other."""
+    def pick(self, leader: str | None, *, avoids_leader: bool, reads: int) -> str | None:
+        """A near node that is well, for so many reads. An avoided leader is the last resort."""
         now = time.monotonic()
-        self._rest_slow_nodes(now)
+        slow = self._rest_slow_nodes(now)
+        if leader in self._nodes:
+            self._nodes[leader].lead += self._changes * _READS_PER_CHANGE
+        self._changes = 0
         ranks = {
-            address: (address != shunned, node.is_in_zone)
+            address: (not (avoids_leader and address == leader), node.is_in_zone)
             for address, node in self._nodes.items()
             if self._is_well(address, now)
         }
         best = [address for address, rank in ranks.items() if rank == max(ranks.values())]
-        self._turn += 1
-        return best[self._turn % len(best)] if best else None
+        if not best:
+            return None
+        least = min(self._nodes[address].lead for address in best)
+        for node in (self._nodes[address] for address in best):
+            node.lead = min(_LEAD_MAX, node.lead - least)
+            node.passes += 1
+
+        def burden(address: str) -> tuple[bool, bool, int]:
+            node = self._nodes[address]
+            # A frozen node would soon hold the reads of all callers.
+            return node.is_late(now, slow), node.passes <= _PASSES_MAX, node.lead
+
+        first = self._turn % len(best)
+        chosen = min(best[first:] + best[:first], key=burden)
+        node = self._nodes[chosen]
+        node.lead, node.passes, node.unanswered = node.lead + reads, 0, node.unanswered + 1
+        return chosen
 
     @contextmanager
     def timing(self, address: str) -> Iterator[None]:
@@ -118,7 +148,7 @@ class Nearby:
             yield
             # A node that has just failed rests, and a quick failure is no quick answer.
             if node.rests_until <= (now := time.monotonic()):
-                node.silent_since = now
+                node.silent_since, node.unanswered = now, 0
                 # Calls that were under way together count once, or one slow batch would decide.
                 if began >= node.timed:
                     node.timed = now
@@ -136,11 +166,13 @@ class Nearby:
     def _is_in_zone(self, at: v1.Location) -> bool:
         return bool(self._zone) and at.zone == self._zone and self._region in ("", at.region)
 
-    def _rest_slow_nodes(self, now: float) -> None:
+    def _rest_slow_nodes(self, now: float) -> float:
+        """Returns the latency above which a node is slow."""
         fastest = min((took for node in self._nodes.values() for took in node.took), default=0)
         slow = fastest * _SLOW_FACTOR + _SLOW_MARGIN_S
         for node in self._nodes.values():
-            is_silent = node.waiting and now - node.silent_since > slow + _SILENCE_S_MAX
+            is_silent = node.silence(now) > slow + _SILENCE_S_MAX
             is_slow = len(node.took) == _ANSWERS_KEPT and min(node.took) > slow
             if node.rests_until <= now and (is_silent or is_slow):
                 node.rest()
+        return slow
