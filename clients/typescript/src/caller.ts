@@ -6,8 +6,9 @@ import { backoffMs, Call, pause, rulesOf } from "./calls.js";
 import type { Connection } from "./channels.js";
 import { type Config, check } from "./config.js";
 import { Failure, HoldfastError, refusal } from "./errors.js";
-import { Gather } from "./gather.js";
+import { fitsInBatch, Gather } from "./gather.js";
 import * as v1 from "./gen/v1.js";
+import { Lane } from "./lane.js";
 import { Nearby } from "./near.js";
 import { Nodes } from "./nodes.js";
 import { tell, warn } from "./observe.js";
@@ -32,6 +33,8 @@ export class Caller {
   // Changes that wait for a leader must not hold up reads.
   readonly #reads = new Turns();
   readonly #changes = new Turns();
+  readonly #readLane: Lane;
+  readonly #changeLane: Lane;
   readonly #clientPorts: Nodes;
   readonly #adminPorts: Nodes;
   readonly #nearby: Nearby | undefined;
@@ -51,6 +54,13 @@ export class Caller {
     const answers = (address: string) => this.#clientPorts.answers(address);
     const chooses = zone || region || spreadReads;
     this.#nearby = chooses ? new Nearby(zone, region, spreadReads, answers) : undefined;
+    const lane = (nearby?: Nearby) =>
+      new Lane(
+        this.#wire.channels,
+        (calls) => choose(this.#clientPorts, nearby, calls, false) ?? "",
+      );
+    this.#readLane = lane(this.#nearby);
+    this.#changeLane = lane();
   }
 
   get isClosed(): boolean {
@@ -58,6 +68,9 @@ export class Caller {
   }
 
   close(): void {
+    // Calls that have begun go on, so they need their connections now.
+    this.#readLane.depart();
+    this.#changeLane.depart();
     this.#wire.channels.close();
     for (const one of this.#background) one.abort();
   }
@@ -66,7 +79,11 @@ export class Caller {
     check(call.method.methodKind === "unary", `${call.method.name} is a stream`);
     if (!rulesOf(call.method).rules.batchable) return this.#repeat(call, this.#wire.send);
     const turns = call.isRead ? this.#reads : this.#changes;
-    return turns.run(call, () => this.#repeat(call, this.#gather.send));
+    if (!fitsInBatch(call)) return turns.run(call, () => this.#repeat(call, this.#wire.send));
+    const lane = call.isRead ? this.#readLane : this.#changeLane;
+    return turns.run(call, () =>
+      this.#repeat(call, this.#gather.send, call.node ? undefined : lane),
+    );
   }
 
   /** The messages of a stream. It is repeated like any call until the first has arrived. */
@@ -89,7 +106,8 @@ export class Caller {
     }
   }
 
-  async #repeat<T>(call: Call, send: Send<T>): Promise<T> {
+  /** The first attempt waits in `lane`, which then also chooses its node. */
+  async #repeat<T>(call: Call, send: Send<T>, lane?: Lane): Promise<T> {
     const { path, rules } = rulesOf(call.method);
     const nodes = this.#nodes(call);
     const isStream = call.method.methodKind !== "unary";
@@ -112,13 +130,21 @@ export class Caller {
       if (expired && call.bearer === expired) break;
       // A close must not hide that a change may have happened.
       if (this.#wire.channels.closed && call.mayHaveApplied && !call.isRead) break;
-      // Streams leave the leader its time for writes.
-      const near = nearby?.pick(isStream || nearby.sparesLeader() ? nodes.leader : undefined);
-      const address = call.node ?? near ?? nodes.pick(isStream);
+      const joined = call.attempts === 0 && lane?.join(Math.min(call.leftMs, patienceMs));
+      const departure = joined ? await joined : undefined;
+      const address =
+        departure?.connection.address ?? call.node ?? choose(nodes, nearby, 1, isStream);
       check(address, `${path} needs adminEndpoints (HOLDFAST_ADMIN_ENDPOINTS)`);
       const limitMs = call.isRepeatable ? Math.min(call.leftMs, patienceMs) : call.leftMs;
-      const attempt = () => this.#attempt(call, send, address, limitMs);
-      const result = await (nearby ? nearby.time(address, attempt) : attempt());
+      let result: T | Failure;
+      try {
+        if (call.signal?.aborted) break;
+        const connection = departure?.connection ?? this.#wire.channels.to(address);
+        const attempt = () => this.#attempt(call, send, connection, limitMs);
+        result = await (nearby ? nearby.time(address, attempt) : attempt());
+      } finally {
+        if (departure) lane?.ended(departure);
+      }
       if (!(result instanceof Failure)) return call.answered(result);
       expired = result.needsNewToken ? call.bearer : undefined;
       if (result.isForeign) foreign.push(address);
@@ -139,8 +165,8 @@ export class Caller {
     throw call.error();
   }
 
-  async #attempt<T>(call: Call, send: Send<T>, address: string, limitMs: number) {
-    const [connection, began] = [this.#wire.channels.to(address), performance.now()];
+  async #attempt<T>(call: Call, send: Send<T>, connection: Connection, limitMs: number) {
+    const began = performance.now();
     call.attempts++;
     const reply = await send(call, connection, limitMs);
     this.#ended(call, connection, began, reply);
@@ -185,7 +211,8 @@ export class Caller {
     if (!this.#mayChoose(false, node) || this.#probes.has(node)) return;
     const probe = this.#inBackground(node, async (call) => {
       const maySend = !this.#bearer || call.authorize(await this.#bearer.token(call));
-      const result = maySend && (await this.#attempt(call, this.#wire.send, node, ATTEMPT_MS));
+      const { send, channels } = this.#wire;
+      const result = maySend && (await this.#attempt(call, send, channels.to(node), ATTEMPT_MS));
       // Something else may listen there, so any failure counts.
       if (!result || result instanceof Failure) this.#clientPorts.failed(node);
     });
@@ -224,4 +251,9 @@ export class Caller {
   #nodes(call: Call): Nodes {
     return rulesOf(call.method).isAdmin ? this.#adminPorts : this.#clientPorts;
   }
+}
+
+/** The node for so many calls in one request. Streams leave the leader its time for writes. */
+function choose(nodes: Nodes, nearby: Nearby | undefined, calls: number, isStream: boolean) {
+  return nearby?.pick(nodes.leader, isStream, calls) ?? nodes.pick(isStream);
 }

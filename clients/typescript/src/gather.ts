@@ -1,10 +1,10 @@
 // Sends the concurrent calls of any batchable method in one request.
 //
-// Only the sending of a call's first attempt changes. So deadlines, request IDs, traces, signals,
-// the choice of a node and retries are those of a single call. A batch takes what one turn of the
-// event loop has brought for a connection, so batches grow with the load. No batch waits for another.
+// Only the sending of a call's first attempt changes. So deadlines, request IDs, traces, signals and
+// retries are those of a single call. A batch takes what one tick has brought for a connection. A
+// `Lane` decides which calls arrive together.
 
-import { setImmediate } from "node:timers";
+import { nextTick } from "node:process";
 import type { Message } from "@bufbuild/protobuf";
 import type { ServiceError } from "@grpc/grpc-js";
 import { Call, rulesOf } from "./calls.js";
@@ -13,7 +13,7 @@ import { Failure } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { failed, heard, type Reply, type Send, silent, type Wire } from "./wire.js";
 
-const BATCH_CALLS_MAX = 100;
+export const BATCH_CALLS_MAX = 100;
 /** A larger request is sent alone. So a full batch is within the lowest limit that a node can have. */
 const REQUEST_BYTES_MAX = 4 << 10;
 /** How long a node that lacks the method gets single calls. It may be upgraded by then. */
@@ -21,7 +21,7 @@ const UNSUPPORTED_MS = 60_000;
 /** By this time after the last deadline, each call of a batch has ended by itself. */
 const OVERDUE_MS = 1000;
 /** The tests of an application may put a fake in its place later. */
-const afterThisTurn = setImmediate;
+const afterThisTick = nextTick;
 
 /** Nothing: the call was not carried out, and must be sent alone. */
 type Outcome = Reply<Message> | undefined;
@@ -38,14 +38,17 @@ const aborted = (neverSent: boolean) => ({
   result: new Failure("CANCELLED", "the call was aborted", { neverSent }),
 });
 
+/** Whether a batch can carry a call of a batchable method, if its node knows batches. */
+export const fitsInBatch = (call: Call) => call.bytes.length <= REQUEST_BYTES_MAX;
+
 export class Gather {
   readonly #queues = new Map<Connection, Set<Waiting>>();
 
   constructor(private readonly wire: Wire) {}
 
   readonly send: Send<Message> = async (call, connection, limitMs) => {
-    const [now, isLarge] = [performance.now(), call.bytes.length > REQUEST_BYTES_MAX];
-    if (call.attempts > 1 || isLarge || now < connection.lacksBatchesUntil) {
+    const now = performance.now();
+    if (call.attempts > 1 || now < connection.lacksBatchesUntil) {
       return this.wire.send(call, connection, limitMs);
     }
     const own: Waiting = { call, deadline: now + limitMs, resolve() {} };
@@ -77,7 +80,7 @@ export class Gather {
     if (known) return known;
     const queue = new Set<Waiting>();
     this.#queues.set(connection, queue);
-    afterThisTurn(() => {
+    afterThisTick(() => {
       this.#queues.delete(connection);
       for (const batch of batchesOf(queue)) {
         if (batch.length > 1) this.#together(connection, batch);

@@ -1,10 +1,11 @@
 // Chooses a near node for a read: one of the caller's zone, or else of its region.
 //
-// The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
-// much slower than another near node, or has stopped answering. Without a near node that is well,
-// reads go where they would go without a zone.
+// A batch or a lone read goes to the node that has been given the least work. One that has failed
+// is left out for a while. So is one that is much slower than another near node, or has stopped
+// answering. Without a near node that is well, reads go where they would go without a zone.
 //
 // A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
+// It also counts the changes that it gives the leader, so that all nodes are equally busy.
 
 import { isAddress } from "./config.js";
 import type * as v1 from "./gen/v1.js";
@@ -17,9 +18,12 @@ const REST_MS = 5000;
 const SLOW_FACTOR = 3;
 const SLOW_MARGIN_MS = 10;
 const SILENCE_MS_MAX = 500;
-/** The leader also makes the changes. So it is spared this many spread reads for each. */
-const SPARED_PER_CHANGE = 16;
-const SPARED_MAX = 256;
+/** A change costs the leader as much as this many reads, beyond what it costs a follower. */
+const READS_PER_CHANGE = 5;
+/** How much work a node can be ahead of the others, in reads. So a burst is soon forgotten. */
+const LEAD_MAX = 1000;
+/** A node is chosen after it was passed over this often, so that its latency stays known. */
+const PASSES_MAX = 32;
 const ANSWERS_KEPT = 4;
 
 class Node {
@@ -30,6 +34,21 @@ class Node {
   waiting = 0;
   silentSince = 0;
   restsUntil = 0;
+  /** How many requests it has been given since its last answer. */
+  unanswered = 0;
+  /** How much more work it has been given than the least busy node, in reads. */
+  lead = 0;
+  /** How often in a row another node was chosen. */
+  passes = 0;
+
+  silenceMs(now: number): number {
+    return this.waiting > 0 ? now - this.silentSince : 0;
+  }
+
+  /** Whether it may be frozen. A single request without an answer may just be a slow read. */
+  isLate(now: number, slowMs: number): boolean {
+    return this.unanswered > 1 && this.silenceMs(now) > slowMs;
+  }
 
   rest(): void {
     this.tookMs = [];
@@ -40,8 +59,8 @@ class Node {
 /** The nodes near the caller. */
 export class Nearby {
   #nodes = new Map<string, Node>();
-  #turn = Math.floor(Math.random() * 2 ** 16);
-  #spared = 0;
+  readonly #turn = Math.floor(Math.random() * 2 ** 16);
+  #changes = 0;
   #askedAt = -Infinity;
 
   constructor(
@@ -82,26 +101,38 @@ export class Nearby {
 
   /** Notes that the leader gets a change. */
   noteChange(): void {
-    if (this.spreads) this.#spared = Math.min(SPARED_MAX, this.#spared + SPARED_PER_CHANGE);
+    if (this.spreads) this.#changes++;
   }
 
-  /** Whether the next read should avoid the leader. */
-  sparesLeader(): boolean {
-    const spares = this.#spared > 0;
-    if (spares) this.#spared--;
-    return spares;
-  }
-
-  /** A near node that is well. It is `shunned` only if there is no other. */
-  pick(shunned: string | undefined): string | undefined {
+  /** A near node that is well, for so many reads. An avoided leader is the last resort. */
+  pick(leader: string | undefined, avoidsLeader: boolean, reads: number): string | undefined {
     const now = performance.now();
-    this.#restSlowNodes(now);
-    const rank = ([address, node]: [string, Node]) =>
-      (address === shunned ? 0 : 2) + (node.isInZone ? 1 : 0);
+    const slowMs = this.#restSlowNodes(now);
+    const leading = this.#nodes.get(leader ?? "");
+    if (leading) leading.lead += this.#changes * READS_PER_CHANGE;
+    this.#changes = 0;
+    const rank = ([, node]: [string, Node]) =>
+      (avoidsLeader && node === leading ? 0 : 2) + (node.isInZone ? 1 : 0);
     const well = [...this.#nodes].filter((one) => this.#isWell(one, now));
     const bestRank = Math.max(...well.map(rank));
     const best = well.filter((one) => rank(one) === bestRank);
-    return best[this.#turn++ % best.length]?.[0];
+    if (best.length === 0) return undefined;
+    const least = Math.min(...best.map(([, node]) => node.lead));
+    for (const [, node] of best) {
+      node.lead = Math.min(LEAD_MAX, node.lead - least);
+      node.passes++;
+    }
+    // A frozen node would soon hold the reads of all callers.
+    const compare = (a: Node, b: Node) =>
+      Number(a.isLate(now, slowMs)) - Number(b.isLate(now, slowMs)) ||
+      Number(b.passes > PASSES_MAX) - Number(a.passes > PASSES_MAX) ||
+      a.lead - b.lead;
+    best.push(...best.splice(0, this.#turn % best.length));
+    const [address, node] = best.reduce((a, b) => (compare(a[1], b[1]) <= 0 ? a : b));
+    node.lead += reads;
+    node.passes = 0;
+    node.unanswered++;
+    return address;
   }
 
   /** Times an attempt on any node. */
@@ -114,6 +145,7 @@ export class Nearby {
       // A node that has just failed rests, and a quick failure is no quick answer.
       if (node.restsUntil <= performance.now()) {
         node.silentSince = performance.now();
+        node.unanswered = 0;
         // Calls that were under way together count once, or one slow batch would decide.
         if (began >= node.timed) {
           node.timed = node.silentSince;
@@ -134,13 +166,15 @@ export class Nearby {
     return node.restsUntil <= now && this.answers(address);
   }
 
-  #restSlowNodes(now: number): void {
+  /** Returns the latency above which a node is slow. */
+  #restSlowNodes(now: number): number {
     const all = [...this.#nodes.values()].flatMap((node) => node.tookMs);
     const slowMs = (all.length > 0 ? Math.min(...all) : 0) * SLOW_FACTOR + SLOW_MARGIN_MS;
     for (const node of this.#nodes.values()) {
-      const isSilent = node.waiting > 0 && now - node.silentSince > slowMs + SILENCE_MS_MAX;
+      const isSilent = node.silenceMs(now) > slowMs + SILENCE_MS_MAX;
       const isSlow = node.tookMs.length === ANSWERS_KEPT && Math.min(...node.tookMs) > slowMs;
       if (node.restsUntil <= now && (isSilent || isSlow)) node.rest();
     }
+    return slowMs;
   }
 }
