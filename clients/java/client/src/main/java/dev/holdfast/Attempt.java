@@ -27,7 +27,7 @@ final class Attempt extends Exchange {
 
   /** Sends the request. The limit applies until the first event. */
   Attempt(Connection connection, Call of) {
-    super(connection, of.rules, of.token);
+    super(connection, of.rules, of.token, 1);
     Rules rules = of.rules;
     long limitNs = of.limitNs();
     isStream = rules.isStream();

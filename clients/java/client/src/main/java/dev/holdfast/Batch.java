@@ -11,10 +11,13 @@ import io.grpc.CallOptions;
 import io.grpc.Metadata;
 import io.grpc.Status;
 import io.grpc.Status.Code;
-import java.util.Arrays;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReferenceArray;
+import java.util.stream.IntStream;
 
 /**
  * The attempts of several calls in one request. Each call gets its answer when that arrives, so a
@@ -23,17 +26,20 @@ import java.util.concurrent.TimeUnit;
 final class Batch extends Exchange {
   private static final Rules RULES = Rules.of(BatchServiceGrpc.getBatchMethod());
 
-  /** The calls by their position. An answered one is null. */
-  private final Call[] open;
+  /** The calls by their position. One whose attempt has ended is null. */
+  private final AtomicReferenceArray<Call> open;
+
+  /** They end the attempts that must not last as long as the batch. */
+  private final List<Future<?>> timers = new ArrayList<>();
 
   private final Runnable onArrival;
   private boolean accepted;
 
   /** Sends boarded calls. {@code onArrival} runs when answers or an error have arrived. */
   Batch(Connection connection, List<Call> calls, Runnable onArrival) {
-    super(connection, calls.get(0).rules, calls.get(calls.size() - 1).token);
+    super(connection, calls.get(0).rules, calls.get(calls.size() - 1).token, calls.size());
     this.onArrival = onArrival;
-    open = calls.toArray(Call[]::new);
+    open = new AtomicReferenceArray<>(calls.toArray(Call[]::new));
     var request = BatchRequest.newBuilder();
     long longestNs = 0;
     for (Call one : calls) {
@@ -47,8 +53,9 @@ final class Batch extends Exchange {
               .setTimeoutMs((int) Math.max(1, TimeUnit.NANOSECONDS.toMillis(limitNs)))
               .setTraceparent(one.trace));
     }
+    limitSpreadReads(calls, longestNs);
     CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(longestNs, TimeUnit.NANOSECONDS);
-    send(RULES, request.build(), "", options, open.length);
+    send(RULES, request.build(), "", options, calls.size());
   }
 
   @Override
@@ -61,13 +68,15 @@ final class Batch extends Exchange {
   public void onMessage(Message message) {
     for (BatchedAnswer answer : ((BatchResponse) message).getAnswersList()) {
       int at = answer.getIndex();
-      if (at < 0 || at >= open.length || open[at] == null) {
+      if (at < 0 || at >= open.length()) {
         call.cancel("the node has answered a call that the batch does not have", null);
         return;
       }
-      Call one = open[at];
+      Call one = open.getAndSet(at, null);
+      if (one == null) {
+        continue;
+      }
       Attempt.Event event = asIfAlone(one.rules, answer);
-      open[at] = null;
       judge(event.failure() != null && event.failure().concernsOneNode());
       if (!answer.getLeader().isEmpty()) {
         nodes.leaderIs(answer.getLeader());
@@ -79,7 +88,12 @@ final class Batch extends Exchange {
 
   @Override
   public void onClose(Status status, Metadata trailers) {
-    List<Call> unanswered = Arrays.stream(open).filter(Objects::nonNull).toList();
+    timers.forEach(timer -> timer.cancel(false));
+    List<Call> unanswered =
+        IntStream.range(0, open.length())
+            .mapToObj(at -> open.getAndSet(at, null))
+            .filter(Objects::nonNull)
+            .toList();
     if (unanswered.isEmpty()) {
       return;
     }
@@ -97,6 +111,28 @@ final class Batch extends Exchange {
       unanswered.forEach(Call::leaveBatch);
     } else {
       unanswered.forEach(one -> one.land(new Attempt.Event(null, failure)));
+    }
+  }
+
+  /** On a frozen node, a read must keep time for another even beside more patient reads. */
+  private void limitSpreadReads(List<Call> calls, long longestNs) {
+    for (int at = 0; at < calls.size(); at++) {
+      Call one = calls.get(at);
+      long limitNs = one.limitNs();
+      // Most reads have about the same limit, and need no timer.
+      if (connection.spreads(one.rules) && limitNs + limitNs / 4 < longestNs) {
+        int position = at;
+        timers.add(connection.after(limitNs, () -> expire(position)));
+      }
+    }
+  }
+
+  private void expire(int at) {
+    Call one = open.getAndSet(at, null);
+    if (one != null) {
+      judge(true);
+      Failure silent = Failure.local(Code.DEADLINE_EXCEEDED, "no response from " + address());
+      one.land(new Attempt.Event(null, silent));
     }
   }
 

@@ -101,18 +101,19 @@ final class Connection {
     return rules.isStream() ? streams : clients;
   }
 
-  /** Whether such calls take turns among the voters. */
+  /** Whether such calls are spread over the voters. */
   boolean spreads(Rules rules) {
     return staysNear(rules) && nearby.spreads && !rules.isStream();
   }
 
-  /** Begins an attempt on a near node. Null: the call goes where it would go without a zone. */
-  Nearby.Visit visit(Rules rules) {
+  /** Begins a request on a near node. Null: its calls go where they would go without a zone. */
+  Nearby.Visit visit(Rules rules, int calls) {
     if (!staysNear(rules)) {
       return null;
     }
     Nodes nodes = nodesFor(rules);
-    return nearby.pick(nodes.shunned(nearby.sparesLeader()), nodes::hasAnswered);
+    // Streams leave the leader its time for writes.
+    return nearby.pick(nodes.leader(), rules.isStream(), calls, nodes::hasAnswered);
   }
 
   /**

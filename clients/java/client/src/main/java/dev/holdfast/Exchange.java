@@ -32,12 +32,12 @@ abstract class Exchange extends ClientCall.Listener<Message> {
 
   private volatile boolean sent;
 
-  /** Chooses a node for a method with these rules. */
-  Exchange(Connection connection, Rules rules, Token token) {
+  /** Chooses a node for so many calls with these rules. */
+  Exchange(Connection connection, Rules rules, Token token, int calls) {
     this.token = token;
     this.connection = connection;
     nodes = connection.nodesFor(rules);
-    visit = connection.visit(rules);
+    visit = connection.visit(rules, calls);
     link = visit == null ? nodes.pick() : nodes.to(visit.address());
   }
 

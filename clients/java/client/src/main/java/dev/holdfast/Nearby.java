@@ -5,6 +5,7 @@ import dev.holdfast.v1.NodeEndpoint;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.Deque;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -16,11 +17,12 @@ import java.util.function.Predicate;
 /**
  * Chooses a near node for a read: one of the caller's zone, or else of its region.
  *
- * <p>The nodes of a zone take turns. One that has failed is left out for a while. So is one that is
- * much slower than another near node, or has stopped answering. Without a near node that is well,
- * reads go where they would go without a zone.
+ * <p>A batch or a lone read goes to the node that has been given the least work. One that has
+ * failed is left out for a while. So is one that is much slower than another near node, or has
+ * stopped answering. Without a near node that is well, reads go where they would go without a zone.
  *
  * <p>A client that spreads its reads prefers no zone. Without a region, all voters are near to it.
+ * It also counts the changes that it gives the leader, so that all nodes are equally busy.
  */
 final class Nearby {
   private static final long LIST_AGE_NS_MAX = TimeUnit.SECONDS.toNanos(30);
@@ -37,17 +39,21 @@ final class Nearby {
   private static final long SILENCE_NS_MAX = TimeUnit.MILLISECONDS.toNanos(500);
   private static final int ANSWERS_KEPT = 4;
 
-  /** The leader also makes the changes. So it is spared this many spread reads for each. */
-  private static final int SPARED_PER_CHANGE = 16;
+  /** A change costs the leader as much as this many reads, beyond what it costs a follower. */
+  private static final int READS_PER_CHANGE = 5;
 
-  private static final int SPARED_MAX = 256;
+  /** How much work a node can be ahead of the others, in reads. So a burst is soon forgotten. */
+  private static final int LEAD_MAX = 1_000;
+
+  /** A node is chosen after it was passed over this often, so that its latency stays known. */
+  private static final int PASSES_MAX = 32;
 
   private final String zone;
   private final String region;
   final boolean spreads;
   private Map<String, Node> nodes = Map.of();
-  private int turn = ThreadLocalRandom.current().nextInt();
-  private int spared;
+  private final int turn = ThreadLocalRandom.current().nextInt();
+  private long changes;
   private long askedNs = System.nanoTime() - LIST_AGE_NS_MAX;
 
   Nearby(Settings settings) {
@@ -99,24 +105,23 @@ final class Nearby {
 
   /** Notes that the leader gets a change. */
   synchronized void noteChange() {
-    spared = spreads ? Math.min(SPARED_MAX, spared + SPARED_PER_CHANGE) : 0;
+    changes += spreads ? 1 : 0;
   }
 
-  /** Whether the next read should avoid the leader. */
-  synchronized boolean sparesLeader() {
-    boolean spares = spared > 0;
-    spared -= spares ? 1 : 0;
-    return spares;
-  }
-
-  /** Begins an attempt, or returns null. {@code shunned} is used only if no other node is well. */
-  synchronized Visit pick(String shunned, Predicate<String> hasAnswered) {
+  /** Begins a request with so many reads, or returns null. An avoided leader is the last resort. */
+  synchronized Visit pick(
+      String leader, boolean avoidsLeader, int reads, Predicate<String> hasAnswered) {
     long nowNs = System.nanoTime();
-    restSlowNodes(nowNs);
+    long slowNs = restSlowNodes(nowNs);
+    Node leading = leader == null ? null : nodes.get(leader);
+    if (leading != null) {
+      leading.lead += changes * READS_PER_CHANGE;
+    }
+    changes = 0;
     List<Node> best = new ArrayList<>();
     int bestRank = 0;
     for (Node node : nodes.values()) {
-      int rank = (node.address.equals(shunned) ? 0 : 2) + (node.inZone ? 1 : 0);
+      int rank = (avoidsLeader && node == leading ? 0 : 2) + (node.inZone ? 1 : 0);
       if (!node.rests(nowNs) && rank >= bestRank && hasAnswered.test(node.address)) {
         if (rank > bestRank) {
           best.clear();
@@ -128,11 +133,29 @@ final class Nearby {
     if (best.isEmpty()) {
       return null;
     }
-    Node node = best.get(Math.floorMod(turn++, best.size()));
+    Node node = leastBusy(best, nowNs, slowNs);
+    node.lead += reads;
+    node.passes = 0;
+    node.unanswered++;
     if (node.waiting++ == 0) {
       node.silentSinceNs = nowNs;
     }
     return new Visit(node, nowNs);
+  }
+
+  private Node leastBusy(List<Node> candidates, long nowNs, long slowNs) {
+    long least = candidates.stream().mapToLong(node -> node.lead).min().orElseThrow();
+    for (Node node : candidates) {
+      node.lead = Math.min(LEAD_MAX, node.lead - least);
+      node.passes++;
+    }
+    Collections.rotate(candidates, turn);
+    // A frozen node would soon hold the reads of all callers.
+    return Collections.min(
+        candidates,
+        Comparator.comparing((Node node) -> node.isLate(nowNs, slowNs))
+            .thenComparing(node -> node.passes <= PASSES_MAX)
+            .thenComparingLong(node -> node.lead));
   }
 
   private boolean isInZone(Location at) {
@@ -141,16 +164,18 @@ final class Nearby {
         && (region.isEmpty() || at.getRegion().equals(region));
   }
 
-  private void restSlowNodes(long nowNs) {
+  /** Returns the latency above which a node is slow. */
+  private long restSlowNodes(long nowNs) {
     long fastestNs =
         nodes.values().stream().mapToLong(Node::latencyNs).filter(ns -> ns > 0).min().orElse(0);
     long slowNs = fastestNs * SLOW_FACTOR + SLOW_MARGIN_NS;
     for (Node node : nodes.values()) {
-      boolean silent = node.waiting > 0 && nowNs - node.silentSinceNs > slowNs + SILENCE_NS_MAX;
+      boolean silent = node.silenceNs(nowNs) > slowNs + SILENCE_NS_MAX;
       if (!node.rests(nowNs) && (silent || node.latencyNs() > slowNs)) {
         node.rest();
       }
     }
+    return slowNs;
   }
 
   /** One attempt on a near node. */
@@ -175,6 +200,7 @@ final class Nearby {
           node.rest();
         } else if (!ended) {
           node.silentSinceNs = System.nanoTime();
+          node.unanswered = 0;
           // Calls that were under way together count once, or one slow batch would decide.
           if (beganNs - node.timedNs >= 0) {
             node.timedNs = node.silentSinceNs;
@@ -199,6 +225,15 @@ final class Nearby {
     long timedNs = System.nanoTime();
     long restsUntilNs = System.nanoTime();
 
+    /** How many requests it has been given since its last answer. */
+    int unanswered;
+
+    /** How much more work it has been given than the least busy node, in reads. */
+    long lead;
+
+    /** How often in a row another node was chosen. */
+    int passes;
+
     Node(String address) {
       this.address = address;
     }
@@ -206,6 +241,15 @@ final class Nearby {
     /** The fastest of the last answers, because some reads are slow on any node. 0: unknown. */
     long latencyNs() {
       return tookNs.size() < ANSWERS_KEPT ? 0 : Collections.min(tookNs);
+    }
+
+    long silenceNs(long nowNs) {
+      return waiting > 0 ? nowNs - silentSinceNs : 0;
+    }
+
+    /** Whether it may be frozen. A single request without an answer may just be a slow read. */
+    boolean isLate(long nowNs, long slowNs) {
+      return unanswered > 1 && silenceNs(nowNs) > slowNs;
     }
 
     boolean rests(long nowNs) {

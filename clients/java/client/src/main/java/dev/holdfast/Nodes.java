@@ -102,9 +102,9 @@ final class Nodes {
     return to(address).probe(work -> connection.after(0, work));
   }
 
-  /** The leader, if it is known and should be avoided. */
-  synchronized String shunned(boolean sparesLeader) {
-    return sparesLeader || preference == Preference.FOLLOWER ? leader : null;
+  /** The leader, or null if it is not known. */
+  synchronized String leader() {
+    return leader;
   }
 
   /** Whether an address that a node has named can be called. */

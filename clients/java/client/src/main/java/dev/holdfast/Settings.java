@@ -129,7 +129,7 @@ public final class Settings {
     return this;
   }
 
-  /** Whether reads go to all voters in turn, or to all nodes of the caller's region. */
+  /** Whether reads are spread over all voters, or over all nodes of the caller's region. */
   public Settings spreadReads(boolean spread) {
     spreadReads = spread;
     return this;
