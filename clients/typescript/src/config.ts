@@ -28,7 +28,7 @@ export interface Config {
   zone?: string;
   /** The region for reads if no node of the zone works. By default that of the zone's nodes. */
   region?: string;
-  /** Reads go to all voters in turn, or to all nodes of the caller's region. */
+  /** Reads are spread over all voters, or over all nodes of the caller's region. */
   spreadReads?: boolean;
   /** Never connects to the addresses that nodes advertise. Set it behind a tunnel. */
   endpointsOnly?: boolean;

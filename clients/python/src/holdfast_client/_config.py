@@ -51,7 +51,7 @@ class Config:
     """Returns the bearer token for each attempt, so it should cache. A coroutine function runs on
     the client's loop. Any other function runs in a thread of its own, and may block."""
     spread_reads: bool = False
-    """Reads go to all voters in turn, or to all nodes of the caller's region."""
+    """Reads are spread over all voters, or over all nodes of the caller's region."""
 
     def __post_init__(self) -> None:
         if not self.endpoints or isinstance(self.endpoints, str):
