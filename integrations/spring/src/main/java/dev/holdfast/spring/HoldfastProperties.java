@@ -29,6 +29,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param tlsKey The PEM file of the certificate's key.
  * @param tlsServerName The name in the nodes' certificates.
  * @param tokenFile The file with a bearer token. It needs TLS.
+ * @param spreadReads Whether all voters serve reads, or all nodes of the region if there is one.
  * @param security Logins with passwords.
  * @param session HTTP sessions.
  */
@@ -50,13 +51,56 @@ public record HoldfastProperties(
     String tlsKey,
     String tlsServerName,
     String tokenFile,
+    Boolean spreadReads,
     @DefaultValue Security security,
     @DefaultValue Sessions session) {
   /** Spring binds the properties with this constructor. */
   @ConstructorBinding
   public HoldfastProperties {}
 
-  /** Leaves {@code tokenFile} unset. */
+  /** Leaves {@code spreadReads} unset. */
+  public HoldfastProperties(
+      List<String> endpoints,
+      List<String> adminEndpoints,
+      Boolean endpointsOnly,
+      String cluster,
+      String realm,
+      String caller,
+      String zone,
+      String region,
+      Duration timeout,
+      Duration closeTimeout,
+      Integer callsMax,
+      String tlsCa,
+      String tlsCert,
+      String tlsKey,
+      String tlsServerName,
+      String tokenFile,
+      Security security,
+      Sessions session) {
+    this(
+        endpoints,
+        adminEndpoints,
+        endpointsOnly,
+        cluster,
+        realm,
+        caller,
+        zone,
+        region,
+        timeout,
+        closeTimeout,
+        callsMax,
+        tlsCa,
+        tlsCert,
+        tlsKey,
+        tlsServerName,
+        tokenFile,
+        null,
+        security,
+        session);
+  }
+
+  /** Leaves {@code tokenFile} and {@code spreadReads} unset. */
   public HoldfastProperties(
       List<String> endpoints,
       List<String> adminEndpoints,
@@ -173,6 +217,7 @@ public record HoldfastProperties(
     set("caller", caller, settings::caller);
     set("zone", zone, settings::zone);
     set("region", region, settings::region);
+    set("spread-reads", spreadReads, settings::spreadReads);
     set("timeout", timeout, settings::timeout);
     set("close-timeout", closeTimeout, settings::closeTimeout);
     set("calls-max", callsMax, settings::callsMax);

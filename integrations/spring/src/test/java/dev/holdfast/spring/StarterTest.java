@@ -16,12 +16,16 @@ import jakarta.servlet.FilterChain;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.security.KeyStore;
 import java.time.Duration;
 import java.util.Base64;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509TrustManager;
@@ -86,6 +90,41 @@ class StarterTest extends WithNode {
     application()
         .withPropertyValues("holdfast." + setting)
         .run(context -> assertThat(context).getFailure().hasStackTraceContaining(message));
+  }
+
+  @Test
+  void aPropertySpreadsTheReads() {
+    // Only a client that chooses among the nodes asks for their list.
+    var listed = new CompletableFuture<Void>();
+    application()
+        .withPropertyValues("holdfast.spread-reads=true")
+        .run(
+            context -> {
+              var settings = context.getBean(HoldfastProperties.class).settings();
+              settings.onAttempt(
+                  attempt -> {
+                    if (attempt.method().endsWith("/ListNodes")) {
+                      listed.complete(null);
+                    }
+                  });
+              try (Holdfast client = settings.connect()) {
+                assertThat(client.accounts().get("ada")).isPresent();
+                listed.get(1, TimeUnit.MINUTES);
+              }
+            });
+  }
+
+  @Test
+  void theMetadataDescribesSpreadReads() throws IOException {
+    var files =
+        getClass().getClassLoader().getResources("META-INF/spring-configuration-metadata.json");
+    StringBuilder all = new StringBuilder();
+    for (var file : Collections.list(files)) {
+      try (var in = file.openStream()) {
+        all.append(new String(in.readAllBytes(), StandardCharsets.UTF_8));
+      }
+    }
+    assertThat(all.toString()).contains("holdfast.spread-reads", "Whether all voters serve reads");
   }
 
   @Test
