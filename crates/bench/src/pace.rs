@@ -17,15 +17,43 @@ use std::time::{Duration, Instant};
 
 use crate::timer::Timer;
 
-/// The times at which a run starts, is measured, and ends.
-#[derive(Debug, Clone, Copy)]
+/// The times at which a run starts, is measured, and ends. Clones share their end.
+#[derive(Debug, Clone)]
 pub(crate) struct Span {
     /// Start of the first operation.
     pub(crate) start: Instant,
     /// Start of the measurement.
     pub(crate) measured: Instant,
+    /// Nanoseconds from the start to the end.
+    length_ns: Arc<AtomicU64>,
+}
+
+impl Span {
+    pub(crate) fn new(start: Instant, measured: Instant, end: Instant) -> Self {
+        Span {
+            start,
+            measured,
+            length_ns: Arc::new(AtomicU64::new((end - start).as_nanos() as u64)),
+        }
+    }
+
     /// End of the run. No operation starts later.
-    pub(crate) end: Instant,
+    pub(crate) fn end(&self) -> Instant {
+        self.start + Duration::from_nanos(self.length_ns.load(Ordering::Relaxed))
+    }
+
+    /// Moves the end to an earlier time.
+    pub(crate) fn end_at(&self, end: Instant) {
+        let length_ns = (end - self.start).as_nanos() as u64;
+        self.length_ns.fetch_min(length_ns, Ordering::Relaxed);
+    }
+
+    /// Waits until the run has been over for `grace`, even if its end moves meanwhile.
+    pub(crate) async fn over_for(&self, grace: Duration) {
+        while let Some(left) = (self.end() + grace).checked_duration_since(Instant::now()) {
+            tokio::time::sleep(left.min(grace)).await;
+        }
+    }
 }
 
 /// Tells one client when to start its operations.
@@ -70,7 +98,7 @@ impl Schedule {
         let first = self.next.load(Ordering::Relaxed);
         (first..)
             .map(|arrival| self.due(arrival))
-            .take_while(|due| *due < self.span.end)
+            .take_while(|due| *due < self.span.end())
     }
 }
 
@@ -90,13 +118,13 @@ impl Pace {
     /// once the run is over.
     pub(crate) async fn next(&mut self, now: Instant) -> io::Result<Option<Beginning>> {
         match self {
-            Pace::Closed { span } => Ok((now < span.end).then_some(Beginning { due: now, late: None })),
+            Pace::Closed { span } => Ok((now < span.end()).then_some(Beginning { due: now, late: None })),
             Pace::Open { schedule, timer } => {
-                if now >= schedule.span.end {
+                if now >= schedule.span.end() {
                     return Ok(None);
                 }
                 let due = schedule.due(schedule.next.fetch_add(1, Ordering::Relaxed));
-                if due >= schedule.span.end {
+                if due >= schedule.span.end() {
                     return Ok(None);
                 }
                 if due <= now {
@@ -117,17 +145,13 @@ mod tests {
 
     fn span() -> Span {
         let start = Instant::now();
-        Span {
-            start,
-            measured: start,
-            end: start + Duration::from_millis(100),
-        }
+        Span::new(start, start, start + Duration::from_millis(100))
     }
 
     #[tokio::test]
     async fn operations_that_start_late_keep_their_due_times() {
         let span = span();
-        let schedule = Arc::new(Schedule::new(span, 1_000.0));
+        let schedule = Arc::new(Schedule::new(span.clone(), 1_000.0));
         let mut pace = Pace::open(schedule.clone()).unwrap();
         // No client was free for the first 50 operations.
         let late = span.start + Duration::from_millis(50);
@@ -136,7 +160,7 @@ mod tests {
             assert_eq!(next.due, span.start + Duration::from_millis(arrival));
         }
         // The other 50 never start.
-        assert!(pace.next(span.end).await.unwrap().is_none());
+        assert!(pace.next(span.end()).await.unwrap().is_none());
         let left: Vec<Instant> = schedule.never_begun().collect();
         assert_eq!((left.len(), left[0]), (50, late));
     }

@@ -46,6 +46,8 @@ pub struct Progress {
     pub rate: f64,
     /// Failures so far.
     pub errors: u64,
+    /// Whether the measurement ends with this report.
+    pub is_last: bool,
 }
 
 /// One operation, as [`run_traced`] reports it.
@@ -196,7 +198,7 @@ async fn in_batches<S: Store>(
                 let done = done.load(Ordering::Relaxed);
                 let rate = (done - reported) as f64;
                 reported = done;
-                watch(Progress { stage: Stage::Preparing, done, of: accounts, rate, errors: 0 });
+                watch(Progress { stage: Stage::Preparing, done, of: accounts, rate, errors: 0, is_last: false });
             }
         }
     }
@@ -212,16 +214,19 @@ pub async fn run<S: Store>(
     plan: &Plan,
     watch: impl FnMut(Progress),
 ) -> Result<Measurement, Failure> {
-    run_traced(store, plan, watch, None).await
+    run_traced(store, plan, watch, None, || false).await
 }
 
 /// Like [`run`], but also sends each operation to `trace`. So the caller can judge a period that it
 /// does not know in advance. The clients stop if the receiver is dropped.
+///
+/// The measurement ends early after the first whole second at whose end `is_enough` returns true.
 pub async fn run_traced<S: Store>(
     store: &S,
     plan: &Plan,
     watch: impl FnMut(Progress),
     trace: Option<Sender<Ended>>,
+    is_enough: impl Fn() -> bool,
 ) -> Result<Measurement, Failure> {
     let mut sessions = Vec::with_capacity(plan.clients);
     for client in 0..plan.clients {
@@ -241,16 +246,17 @@ pub async fn run_traced<S: Store>(
     let span = span(plan);
     let schedule = match plan.load {
         Load::Closed => None,
-        Load::Open { per_second } => Some(Arc::new(Schedule::new(span, per_second))),
+        Load::Open { per_second } => Some(Arc::new(Schedule::new(span.clone(), per_second))),
     };
-    let seconds = Arc::new(Seconds::new(span));
+    let seconds = Arc::new(Seconds::new(span.clone()));
     let counters: Arc<Vec<Counters>> = Arc::new((0..plan.clients).map(|_| Counters::default()).collect());
     let mut clients = JoinSet::new();
     for (client, (session, mut tally)) in sessions.into_iter().zip(tallies).enumerate() {
-        tally.begin(span);
+        let span = span.clone();
+        tally.begin(span.clone());
         let actor = Actor::new(session, world.clone(), client);
         let pace = match &schedule {
-            None => Pace::closed(span),
+            None => Pace::closed(span.clone()),
             Some(schedule) => Pace::open(schedule.clone()).map_err(timer_failed)?,
         };
         let (counters, seconds, trace) = (counters.clone(), seconds.clone(), trace.clone());
@@ -259,8 +265,8 @@ pub async fn run_traced<S: Store>(
         );
     }
 
-    let cpu = report_progress(span, &counters, watch).await;
-    let mut total = Tally::new(span);
+    let cpu = report_progress(&span, &counters, watch, is_enough).await;
+    let mut total = Tally::new(span.clone());
     while let Some(result) = clients.join_next().await {
         total.add(&joined(result)??);
     }
@@ -269,8 +275,12 @@ pub async fn run_traced<S: Store>(
         total.never_begun(due);
         never_begun += u64::from(due >= span.measured);
     }
+    let plan = &Plan {
+        measured: span.end() - span.measured,
+        ..plan.clone()
+    };
     Ok(Measurement {
-        live_sessions: world.visits.as_ref().map(|visits| visits.live(span.end)),
+        live_sessions: world.visits.as_ref().map(|visits| visits.live(span.end())),
         ..measurement(store, plan, (&total, &seconds), never_begun, cpu)
     })
 }
@@ -278,11 +288,7 @@ pub async fn run_traced<S: Store>(
 /// The times of a run that starts now.
 fn span(plan: &Plan) -> Span {
     let start = Instant::now();
-    Span {
-        start,
-        measured: start + plan.warm_up,
-        end: start + plan.warm_up + plan.measured,
-    }
+    Span::new(start, start + plan.warm_up, start + plan.warm_up + plan.measured)
 }
 
 /// Runs one client from its first operation to its last.
@@ -293,7 +299,7 @@ async fn work<S: Session>(
     (counters, seconds): (&Counters, &Seconds),
     trace: Option<Sender<Ended>>,
 ) -> Result<Tally, Failure> {
-    let give_up = tokio::time::sleep_until((span.end + GRACE).into());
+    let give_up = span.over_for(GRACE);
     tokio::pin!(give_up);
     let mut now = Instant::now();
     while let Some(beginning) = pace.next(now).await.map_err(timer_failed)? {
@@ -335,15 +341,23 @@ async fn work<S: Session>(
 }
 
 /// Reports progress until the end. Returns the CPU time of the measured part.
-async fn report_progress(span: Span, counters: &[Counters], mut watch: impl FnMut(Progress)) -> Duration {
+async fn report_progress(
+    span: &Span,
+    counters: &[Counters],
+    mut watch: impl FnMut(Progress),
+    is_enough: impl Fn() -> bool,
+) -> Duration {
     let mut reported = 0;
     let mut before = span.start;
     let mut cpu_before = cpu_time();
-    while before < span.end {
+    while before < span.end() {
         let warming_up = before < span.measured;
-        let limit = if warming_up { span.measured } else { span.end };
+        let limit = if warming_up { span.measured } else { span.end() };
         let next = (before + Duration::from_secs(1)).min(limit);
         tokio::time::sleep_until(next.into()).await;
+        if !warming_up && is_enough() {
+            span.end_at(next);
+        }
         let done: u64 = counters.iter().map(|one| one.done.load(Ordering::Relaxed)).sum();
         let errors = counters
             .iter()
@@ -356,9 +370,10 @@ async fn report_progress(span: Span, counters: &[Counters], mut watch: impl FnMu
                 Stage::Measuring
             },
             done: (next - span.start).as_secs(),
-            of: (span.end - span.start).as_secs(),
+            of: (span.end() - span.start).as_secs(),
             rate: (done - reported) as f64 / (next - before).as_secs_f64(),
             errors,
+            is_last: next >= span.end(),
         });
         if warming_up {
             cpu_before = cpu_time();

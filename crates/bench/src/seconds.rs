@@ -23,7 +23,7 @@ pub(crate) struct Seconds {
 
 impl Seconds {
     pub(crate) fn new(span: Span) -> Self {
-        let seconds = (span.end - span.measured).as_secs_f64().ceil() as usize;
+        let seconds = (span.end() - span.measured).as_secs_f64().ceil() as usize;
         Seconds {
             span,
             counts: (0..seconds)
@@ -34,7 +34,7 @@ impl Seconds {
 
     /// Counts an operation by when it was due and when it ended.
     pub(crate) fn note(&self, due: Instant, ended: Instant) {
-        if ended < self.span.measured || ended >= self.span.end {
+        if ended < self.span.measured || ended >= self.span.end() {
             return;
         }
         let second = (ended - self.span.measured).as_secs() as usize;
@@ -51,7 +51,7 @@ impl Seconds {
 
     /// The 99th percentile of each full minute, in microseconds.
     pub(crate) fn minutes_p99_us(&self) -> Vec<u64> {
-        let whole = (self.span.end - self.span.measured).as_secs() as usize;
+        let whole = (self.span.end() - self.span.measured).as_secs() as usize;
         let seconds = &self.counts[..whole.min(self.counts.len())];
         seconds
             .chunks_exact(Duration::from_secs(60).as_secs() as usize)
@@ -121,11 +121,11 @@ mod tests {
     #[test]
     fn percentiles_are_calculated_per_second_and_per_minute() {
         let start = Instant::now();
-        let span = Span {
+        let span = Span::new(
             start,
-            measured: start + Duration::from_secs(1),
-            end: start + Duration::from_millis(62_500),
-        };
+            start + Duration::from_secs(1),
+            start + Duration::from_millis(62_500),
+        );
         let seconds = Seconds::new(span);
         let at = |ms| start + Duration::from_millis(ms);
         for number in 0..200 {

@@ -35,7 +35,7 @@ pub(crate) struct Tally {
 
 impl Tally {
     pub(crate) fn new(span: Span) -> Self {
-        let seconds = (span.end - span.measured).as_secs_f64().ceil() as usize;
+        let seconds = (span.end() - span.measured).as_secs_f64().ceil() as usize;
         Tally {
             span,
             latencies: Operation::ALL.map(|_| empty()),
@@ -82,7 +82,7 @@ impl Tally {
         self.part(operation, due, ended);
         let at = ended - self.span.measured;
         let second = at.as_secs() as usize;
-        let within = ended < self.span.end;
+        let within = ended < self.span.end();
         if let Some(window) = self.windows.get_mut(second).filter(|_| within) {
             match result {
                 Ok(units) => window.done += units,
@@ -107,7 +107,7 @@ impl Tally {
     /// Records an operation that was due but never started.
     pub(crate) fn never_begun(&mut self, due: Instant) {
         if due >= self.span.measured {
-            note(&mut self.all, micros(self.span.end - due));
+            note(&mut self.all, micros(self.span.end() - due));
         }
     }
 
@@ -117,7 +117,7 @@ impl Tally {
     }
 
     fn counts(&self, due: Instant, ended: Instant) -> bool {
-        ended >= self.span.measured && due < self.span.end
+        ended >= self.span.measured && due < self.span.end()
     }
 
     fn failed(&mut self, failure: &Failure) {
@@ -175,7 +175,8 @@ impl Tally {
 
     /// Results for each second of the measurement. The last one may be shorter.
     pub(crate) fn windows(&self) -> &[Window] {
-        &self.windows
+        let seconds = (self.span.end() - self.span.measured).as_secs_f64().ceil() as usize;
+        &self.windows[..seconds]
     }
 
     /// Failures by class.
@@ -186,7 +187,7 @@ impl Tally {
     /// The longest time without a successful read, and without a successful write, during the
     /// measurement. `None` if there was no such operation at all.
     pub(crate) fn silences(&self) -> (Option<Duration>, Option<Duration>) {
-        let whole = self.span.end - self.span.measured;
+        let whole = self.span.end() - self.span.measured;
         (self.reads.longest_gap(whole), self.writes.longest_gap(whole))
     }
 }
@@ -280,18 +281,14 @@ mod tests {
 
     fn span() -> Span {
         let start = Instant::now();
-        Span {
-            start,
-            measured: start + millis(1_000),
-            end: start + millis(3_000),
-        }
+        Span::new(start, start + millis(1_000), start + millis(3_000))
     }
 
     #[test]
     fn only_operations_that_overlap_the_measurement_count() {
         let span = span();
         let at = |ms| span.start + millis(ms);
-        let mut tally = Tally::new(span);
+        let mut tally = Tally::new(span.clone());
         let mut get = |due, ended| tally.whole(Operation::Get, at(due), at(ended), &Ok(1));
         get(0, 999);
         get(900, 1_100);
@@ -312,9 +309,9 @@ mod tests {
     #[test]
     fn allocating_histograms_records_nothing() {
         let span = span();
-        let mut tally = Tally::new(span);
+        let mut tally = Tally::new(span.clone());
         tally.grow(&[Operation::Get]);
-        tally.begin(span);
+        tally.begin(span.clone());
         assert_eq!((tally.all().count, tally.lateness()), (0, None));
         assert!(tally.operations().is_empty());
         let at = |ms| span.start + millis(ms);
@@ -330,8 +327,8 @@ mod tests {
     fn results_of_clients_are_added_up() {
         let span = span();
         let at = |ms| span.start + millis(ms);
-        let mut one = Tally::new(span);
-        let mut other = Tally::new(span);
+        let mut one = Tally::new(span.clone());
+        let mut other = Tally::new(span.clone());
         one.whole(Operation::Get, at(1_000), at(1_010), &Ok(1));
         other.whole(Operation::Get, at(2_000), at(2_030), &Ok(1));
         for message in ["first", "second"] {

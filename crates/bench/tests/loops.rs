@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use holdfast_bench::{
     Change, Class, Existing, Failure, Found, Login, Matches, Measurement, Options, Record, Session, Store,
-    Updated, Workload, prepare, run,
+    Updated, Workload, prepare, run, run_traced,
 };
 
 /// How the store misbehaves.
@@ -254,6 +254,32 @@ async fn every_workload_runs_without_errors_against_a_correct_store() {
                 seen.table()
             );
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_measurement_that_ends_early_counts_only_its_own_seconds() {
+    for load in ["", "--rate 200"] {
+        let args = format!("bench --workload create --clients 4 --warm-up 0.5 --seconds 600 {load}");
+        let options = Command::parse_from(args.split_whitespace()).options;
+        let store = Memory::new(Faults {
+            slow: Duration::from_millis(1),
+            ..Faults::default()
+        });
+        let (plan, mut reports) = (options.plan().unwrap(), Vec::new());
+        let run = run_traced(
+            &store,
+            &plan,
+            |report| reports.push(report.is_last),
+            None,
+            || true,
+        );
+        let seen = tokio::time::timeout(Duration::from_secs(20), run).await;
+        let seen = seen.expect("the clients stop").unwrap();
+        assert_eq!(reports, [false, true], "the warm-up is not cut");
+        assert_eq!((seen.seconds, seen.windows.len(), seen.errors), (1.0, 1, 0));
+        assert!(seen.throughput > 0.0 && seen.throughput == seen.windows[0].done as f64);
+        assert!(seen.never_begun < 200, "{seen:?}");
     }
 }
 
