@@ -40,6 +40,7 @@ use tempfile::TempDir;
 use crate::profile::Profiles;
 use crate::sample::Samples;
 use crate::scenario::{Choices, Part, Scenario};
+use crate::stores::Programs;
 
 /// The allocator of `holdfast bench`, so that all drivers benefit equally.
 #[global_allocator]
@@ -89,17 +90,21 @@ fn measure(program: &Program) -> Result<()> {
     if scenario.parts.iter().any(Part::needs_regions) {
         regions::isolate()?;
     }
-    let holdfast = fs::canonicalize(&program.holdfast)
-        .with_context(|| format!("cannot find {}", program.holdfast.display()))?;
+    let find =
+        |path: &Path| fs::canonicalize(path).with_context(|| format!("cannot find {}", path.display()));
+    let programs = Programs {
+        measured: find(&program.holdfast)?,
+        baseline: program.choices.baseline.as_deref().map(find).transpose()?,
+    };
     // This also finds a missing store before anything is measured.
-    let preface = preface::of(&scenario, &holdfast)?;
+    let preface = preface::of(&scenario, &programs)?;
     let mut samples = Samples::new(program.samples.as_deref())?;
     let directory = directory_in(&program.disk)?;
     if program.profile {
         profile::require_perf(directory.path())?;
         samples.profiles = Some(Profiles::default());
     }
-    let measured = run::scenario(&scenario, &holdfast, directory.path(), &mut samples);
+    let measured = run::scenario(&scenario, &programs, directory.path(), &mut samples);
     // What was measured before a failure may have taken hours, so it is printed too.
     print!("{preface}{}", tables::of(&scenario.parts, samples.all()));
     if let Some(profiles) = &samples.profiles {

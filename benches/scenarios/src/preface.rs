@@ -1,19 +1,18 @@
 //! The text above the tables: command, date, versions and machine.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::Result;
 
 use crate::scenario::Scenario;
 use crate::steps::{Step, Way};
-use crate::stores::output_of;
 use crate::stores::postgres::copy;
+use crate::stores::{Programs, output_of};
 use crate::tables::distinct;
 
 /// The title and the first paragraph. Fails if a store is not installed.
-pub(crate) fn of(scenario: &Scenario, holdfast: &Path) -> Result<String> {
+pub(crate) fn of(scenario: &Scenario, programs: &Programs) -> Result<String> {
     let mut versions = Vec::new();
     let stores = scenario.parts.iter().flat_map(|part| &part.stores).copied();
     // This step starts a store that its part does not name.
@@ -28,7 +27,7 @@ pub(crate) fn of(scenario: &Scenario, holdfast: &Path) -> Result<String> {
     };
     let has_copy = scenario.parts.iter().flat_map(|part| &part.steps).any(is_copy);
     for store in distinct(stores.chain(has_copy.then_some(copy::STORE))) {
-        let version = output_of(Command::new(store.program(holdfast)?).arg("--version"))?;
+        let version = output_of(Command::new(store.program(programs.of(store))?).arg("--version"))?;
         versions.extend(version.lines().next().map(str::to_owned));
     }
     let commit = output_of(Command::new("git").args(["describe", "--always", "--dirty"]));

@@ -12,12 +12,12 @@ use crate::cluster::Cluster;
 use crate::sample::Samples;
 use crate::scenario::{Part, Scenario};
 use crate::steps::{Step, Turn};
-use crate::stores::System;
+use crate::stores::{Programs, System};
 
 /// Runs all parts, with the files of the clusters in `directory`.
 pub(crate) fn scenario(
     scenario: &Scenario,
-    holdfast: &Path,
+    programs: &Programs,
     directory: &Path,
     samples: &mut Samples,
 ) -> Result<()> {
@@ -28,7 +28,7 @@ pub(crate) fn scenario(
             let at_once = if part.one_at_a_time { 1 } else { stores.len() };
             for stores in stores.chunks(at_once) {
                 let start = |store: &&'static dyn System| {
-                    let cluster = Cluster::start(*store, part, holdfast, directory);
+                    let cluster = Cluster::start(*store, part, programs.of(*store), directory);
                     cluster.with_context(|| format!("cannot start {}", store.name()))
                 };
                 let clusters = stores.iter().map(start).collect::<Result<_>>()?;

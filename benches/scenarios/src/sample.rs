@@ -87,9 +87,25 @@ pub(crate) enum Figure {
     SentInBestSecond,
     LogDisk,
     LogEntries,
+    /// The fewest that any node has finished during a load.
+    Compactions,
+    /// How many more the part has asked for.
+    CompactionsMissing,
+    CallsPerBatch,
+    WritesPerEntry,
+    ReadShare,
 }
 
 impl Figure {
+    /// Whether it comes from Holdfast's metrics or files.
+    pub(crate) fn is_only_of_holdfast(self) -> bool {
+        use Figure::{CallsPerBatch, Compactions, CompactionsMissing, ReadShare, WritesPerEntry};
+        matches!(
+            self,
+            Compactions | CompactionsMissing | CallsPerBatch | WritesPerEntry | ReadShare
+        )
+    }
+
     /// The name in tables.
     pub(crate) fn title(self) -> &'static str {
         match self {
@@ -133,6 +149,11 @@ impl Figure {
             Figure::SentInBestSecond => "most in one second, MiB",
             Figure::LogDisk => "Raft log, MiB",
             Figure::LogEntries => "entries in the log",
+            Figure::Compactions => "compactions of level 0",
+            Figure::CompactionsMissing => "TOO SHORT, missing compactions of level 0",
+            Figure::CallsPerBatch => "calls per batch",
+            Figure::WritesPerEntry => "writes per log entry",
+            Figure::ReadShare => "share of the reads, %",
         }
     }
 }
@@ -141,7 +162,7 @@ impl Sample {
     /// Whether the sample casts doubt on the others. Tables then show it without being asked.
     pub(crate) fn is_warning(&self) -> bool {
         match self.figure {
-            Figure::Errors => self.value > 0.0,
+            Figure::Errors | Figure::CompactionsMissing => self.value > 0.0,
             Figure::GeneratorBusy => self.value > 90.0,
             _ => false,
         }

@@ -7,6 +7,7 @@
 //! the same clusters one after the other, and the command line can choose among them.
 
 use std::fmt::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -16,6 +17,7 @@ use serde::Deserialize;
 
 use crate::sample::Figure;
 use crate::steps::Step;
+use crate::stores::holdfast::Holdfast;
 use crate::stores::{self, System};
 
 /// The scenarios that can be chosen by name.
@@ -63,6 +65,12 @@ pub(crate) struct Part {
     pub(crate) shape: Shape,
     /// Length of each load.
     pub(crate) seconds: f64,
+    /// Holdfast's loads go on until each node has compacted level 0 this often.
+    #[serde(default)]
+    pub(crate) compactions: u64,
+    /// A load that lacks compactions ends after this time, and the tables say so.
+    #[serde(default = "an_hour")]
+    pub(crate) seconds_max: u16,
     /// How long each load runs before it is measured.
     pub(crate) warm_up_seconds: u64,
     #[serde(default)]
@@ -73,6 +81,10 @@ pub(crate) struct Part {
     /// [`Scenario::with`] appends the steps of the chosen sections to those of the part.
     #[serde(default, rename = "section")]
     sections: Vec<Section>,
+}
+
+fn an_hour() -> u16 {
+    3_600
 }
 
 /// Steps that need only those of their part before them.
@@ -132,12 +144,18 @@ pub(crate) struct Choices {
     /// Measure only this store. May be repeated.
     #[arg(long, value_parser = stores::named)]
     store: Vec<&'static dyn System>,
+    /// Also measure this program of Holdfast, in turns with the other stores.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) baseline: Option<PathBuf>,
     /// Number of accounts [default: that of each part].
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     accounts: Option<u64>,
     /// Length of each load [default: that of each part].
     #[arg(long, value_name = "S")]
     seconds: Option<f64>,
+    /// Compactions of level 0 that each load of Holdfast waits for [default: that of each part].
+    #[arg(long, value_name = "N")]
+    compactions: Option<u64>,
     /// How often each part runs [default: that of each part].
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
@@ -192,6 +210,7 @@ impl Scenario {
         for part in &mut self.parts {
             part.accounts = choices.accounts.unwrap_or(part.accounts);
             part.seconds = choices.seconds.unwrap_or(part.seconds);
+            part.compactions = choices.compactions.unwrap_or(part.compactions);
             part.rounds = choices.rounds.unwrap_or(part.rounds);
             part.tuning.memory_mib = choices.memory_mib.unwrap_or(part.tuning.memory_mib);
             part.tuning.nodes = choices.nodes.unwrap_or(part.tuning.nodes);
@@ -203,6 +222,9 @@ impl Scenario {
             }
             part.stores
                 .retain(|store| choices.store.is_empty() || choices.store.contains(store));
+            if choices.baseline.is_some() {
+                part.add_baseline();
+            }
             part.check().with_context(|| format!("part `{}`", part.name))?;
         }
         let is_wanted = |part: &Part| match choices.only.as_slice() {
@@ -232,6 +254,14 @@ impl Part {
         [&self.name]
             .into_iter()
             .chain(self.sections.iter().map(|section| &section.name))
+    }
+
+    fn add_baseline(&mut self) {
+        if let Some(at) = self.stores.iter().position(|store| store.is_holdfast()) {
+            self.stores.insert(at + 1, &Holdfast::Baseline);
+            // The regions have addresses for only one cluster.
+            self.one_at_a_time |= self.needs_regions();
+        }
     }
 
     /// Length of each load.
@@ -266,9 +296,12 @@ impl Part {
             [1, 3, 5].contains(&self.tuning.nodes),
             "`nodes` must be 1, 3 or 5"
         );
-        let is_holdfast = |store: &&dyn System| store.name() == stores::holdfast::Holdfast.name();
         ensure!(
-            !self.needs_regions() || self.stores.iter().all(is_holdfast),
+            self.compactions == 0 || !self.needs_regions(),
+            "a part with replicas cannot wait for compactions"
+        );
+        ensure!(
+            !self.needs_regions() || self.stores.iter().all(|store| store.is_holdfast()),
             "only Holdfast can have replicas"
         );
         for store in &self.stores {
@@ -375,6 +408,28 @@ mod tests {
         assert_eq!(rows("backup"), ["fill", "a node", "back up", "restore"]);
         assert!(rows("on-disk").starts_with(&rows("backup")));
         assert!(rows("on-disk").contains(&"a new member".to_owned()));
+    }
+
+    #[test]
+    fn a_baseline_is_measured_wherever_holdfast_is() {
+        let stores = |store: &[&str]| {
+            let choices = Choices {
+                baseline: Some("earlier".into()),
+                store: store.iter().map(|name| stores::named(name).unwrap()).collect(),
+                ..Choices::default()
+            };
+            let part = chosen("day", &choices).unwrap().parts.remove(0);
+            Vec::from_iter(part.stores.iter().map(|store| store.name()))
+        };
+        assert_eq!(stores(&[]), ["holdfast", "baseline", "postgres-equivalent"]);
+        assert_eq!(stores(&["holdfast"]), ["holdfast", "baseline"]);
+        assert_eq!(stores(&["postgres-equivalent"]), ["postgres-equivalent"]);
+    }
+
+    #[test]
+    fn a_share_of_a_rate_needs_the_row_of_that_rate() {
+        let why = chosen("day", &only("half-rate")).unwrap_err();
+        assert!(format!("{why:#}").contains("no earlier step has the row `highest rate`"));
     }
 
     #[test]

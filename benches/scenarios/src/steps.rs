@@ -13,6 +13,7 @@ mod each;
 mod expiry;
 mod feed;
 mod from_file;
+mod inside;
 mod load;
 mod moving;
 mod opened;
@@ -284,15 +285,19 @@ impl Step {
                     "a load beside a step cannot have `during`, `beside` or `against`"
                 );
                 ensure!(load.region.is_none(), "a load beside a step cannot have `region`");
-                load.check()?;
+                load.check(earlier_rows)?;
             }
         }
-        self.loads().into_iter().try_for_each(Load::check)
+        self.loads()
+            .into_iter()
+            .try_for_each(|load| load.check(earlier_rows))
     }
 
     /// Whether a store can do this step and all steps in it.
     fn suits(&self, store: &'static dyn System) -> bool {
-        let is_holdfast = store.name() == holdfast::Holdfast.name();
+        let is_holdfast = store.is_holdfast();
+        let is_meant =
+            |other: &&dyn System| other.name() == store.name() || (is_holdfast && other.is_holdfast());
         self.with_inner_steps().into_iter().all(|step| {
             let needs_holdfast = matches!(
                 step,
@@ -320,7 +325,8 @@ impl Step {
                 .iter()
                 .any(|beside| !matches!(beside, Beside::Load(_) | Beside::Size {} | Beside::Expiry {}))
                 || step.loads().iter().any(|load| load.has_limit());
-            (is_holdfast || !needs_holdfast) && step.loads().iter().all(|load| !load.except.contains(&store))
+            (is_holdfast || !needs_holdfast)
+                && step.loads().iter().all(|load| !load.except.iter().any(is_meant))
         })
     }
 }
@@ -565,6 +571,8 @@ mod tests {
         assert_eq!(takers(&format!("{load}except = ['etcd']")), [true, false, true]);
         let backups = "beside = { do = 'holdfast', command = 'backup create here' }";
         assert_eq!(takers(&format!("{load}{backups}")), [true, false, false]);
+        let step: Step = toml::from_str(&format!("{load}except = ['holdfast']")).unwrap();
+        assert!(!step.suits(&holdfast::Holdfast::Baseline));
         // Otherwise the other stores would seem to need no time.
         let timed = "do = 'time'\nrow = 'a new node'\nsteps = [{ do = 'join' }]";
         assert_eq!(takers(timed), [true, false, false]);

@@ -27,9 +27,9 @@ use crate::task::Signals;
 /// The shortest time for which Holdfast keeps the records of requests.
 const REQUEST_WINDOW_MIN: Duration = Duration::from_secs(60);
 
-/// All stores.
+/// The stores that scenarios can name.
 static ALL: [&dyn System; 6] = [
-    &holdfast::Holdfast,
+    &holdfast::Holdfast::Measured,
     &etcd::Etcd,
     &postgres::Schema::Bare,
     &postgres::Schema::Equivalent,
@@ -41,6 +41,11 @@ static ALL: [&dyn System; 6] = [
 pub(crate) trait System: Debug + Sync {
     /// The name in scenarios and tables.
     fn name(&self) -> &'static str;
+
+    /// Whether its nodes are Holdfast's, whichever program they run.
+    fn is_holdfast(&self) -> bool {
+        false
+    }
 
     /// The program of its server, which answers `--version`. The error says how to install it.
     /// `holdfast` is the program that the command line names.
@@ -122,6 +127,22 @@ pub(crate) trait System: Debug + Sync {
     /// The signal that ends a node at once, if SIGKILL would leave some of its processes running.
     fn crash_signal(&self) -> Option<&'static str> {
         None
+    }
+}
+
+/// The programs of Holdfast that the command line names.
+pub(crate) struct Programs {
+    pub(crate) measured: PathBuf,
+    pub(crate) baseline: Option<PathBuf>,
+}
+
+impl Programs {
+    /// The argument of this store's [`System::program`].
+    pub(crate) fn of(&self, store: &dyn System) -> &Path {
+        match &self.baseline {
+            Some(baseline) if store.name() == holdfast::Holdfast::Baseline.name() => baseline,
+            _ => &self.measured,
+        }
     }
 }
 

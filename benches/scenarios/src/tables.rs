@@ -66,8 +66,12 @@ fn by_figure(parts: &[&Part], samples: &[&Sample]) -> String {
 
 /// The last columns divide the first store by each of the others.
 fn by_store(part: &Part, figure: Figure, samples: &[&Sample]) -> String {
-    let stores: Vec<&str> = part.stores.iter().map(|store| store.name()).collect();
-    let divisors = if figure == Figure::Errors {
+    let stores = part
+        .stores
+        .iter()
+        .filter(|store| store.is_holdfast() || !figure.is_only_of_holdfast());
+    let stores: Vec<&str> = stores.map(|store| store.name()).collect();
+    let divisors = if matches!(figure, Figure::Errors | Figure::CompactionsMissing) {
         &[]
     } else {
         &stores[1..]
@@ -126,7 +130,11 @@ fn cell(samples: &[&Sample]) -> String {
     let are_counts = samples.iter().all(|sample| {
         matches!(
             sample.figure,
-            Figure::Errors | Figure::Elections | Figure::Operations
+            Figure::Errors
+                | Figure::Elections
+                | Figure::Operations
+                | Figure::Compactions
+                | Figure::CompactionsMissing
         )
     });
     summary(values(samples), if are_counts { whole } else { number })

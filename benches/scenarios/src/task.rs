@@ -27,6 +27,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> 
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     has_begun: AtomicBool,
+    is_enough: AtomicBool,
     must_stop: AtomicBool,
 }
 
@@ -34,6 +35,10 @@ impl Signals {
     /// Tells the owner that the work is at its full strength.
     pub(crate) fn begin(&self) {
         self.has_begun.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_enough(&self) -> bool {
+        self.is_enough.load(Ordering::Relaxed)
     }
 
     pub(crate) fn must_stop(&self) -> bool {
@@ -69,6 +74,11 @@ impl<T: Send + 'static> Task<T> {
 
     pub(crate) fn has_ended(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Lets a load end early, with the result that it has by then.
+    pub(crate) fn cut_short(&self) {
+        self.signals.is_enough.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the work ends by itself.

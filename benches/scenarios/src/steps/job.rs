@@ -31,6 +31,8 @@ pub(crate) struct Job<'a> {
     pub(super) site: &'a Site,
     /// Whether Holdfast's clients read from all voters.
     pub(crate) spreads_reads: bool,
+    /// Whether each client has connections of its own, and so shares no batch with another.
+    pub(crate) is_fleet: bool,
     pub(super) options: Options,
     /// Number of accounts that need not be created.
     pub(super) existing: u64,
@@ -116,22 +118,22 @@ impl Job<'_> {
         };
         let (mut first, mut last, errors) = (None, None, Cell::new(0));
         let mut sessions = None;
-        let mut reports_left = (plan.warm_up + plan.measured).as_secs_f64().ceil() as u64;
         // The generator reports each second, at the end of the warm-up, and at the end.
         let watch = |progress: Progress| {
             errors.set(progress.errors);
-            reports_left = reports_left.saturating_sub(1);
             if progress.stage == Stage::WarmingUp && progress.done >= plan.warm_up.as_secs() {
                 first = Some(read());
                 self.signals.begin();
-            } else if reports_left == 0 {
+            } else if progress.is_last {
                 last = Some(read());
                 let site = self.site.clone();
                 let count = move || site.system.stored_sessions(&site);
                 sessions = plan.session_lifetime.map(|_| tokio::task::spawn_blocking(count));
             }
         };
-        let run = holdfast_bench::run_traced(store, &plan, watch, self.trace.clone());
+        let run = holdfast_bench::run_traced(store, &plan, watch, self.trace.clone(), || {
+            self.signals.is_enough()
+        });
         let measurement = tokio::select! {
             measurement = run => Box::new(measurement?),
             () = self.signals.stopped() => return Ok(Done::Stopped { errors: errors.get() }),

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_bench::{Distribution, Ended, Measurement, Options, Workload};
 use serde::Deserialize;
 
+use super::inside::Observer;
 use super::job::{Done, Job, Token};
 use super::{Beside, Step, Turn};
 use crate::cluster::Nodes;
@@ -59,6 +60,9 @@ pub(crate) struct Load {
     /// Holdfast's clients spread their reads over all voters.
     #[serde(default)]
     spread: bool,
+    /// Each client has connections of its own, as on a fleet of application servers.
+    #[serde(default)]
+    fleet: bool,
     /// An open loop with this many operations per second.
     rate: Option<u32>,
     /// Holdfast gives the clients a share of this many requests per second. They never retry, and
@@ -94,7 +98,7 @@ struct Reached {
 }
 
 impl Load {
-    pub(super) fn check(&self) -> Result<()> {
+    pub(super) fn check(&self, earlier_rows: &[String]) -> Result<()> {
         let is_share = |share| (0.01..=100.0).contains(&share);
         ensure!(
             self.share.is_none_or(is_share),
@@ -126,6 +130,9 @@ impl Load {
             "a load cannot have both `share` and `rate`"
         );
         ensure!(self.of.is_none() || self.share.is_some(), "`of` needs `share`");
+        if let Some(Reached { row, .. }) = &self.of {
+            ensure!(earlier_rows.contains(row), "no earlier step has the row `{row}`");
+        }
         ensure!(
             self.region.is_none()
                 || (self.during.is_empty() && self.beside.is_none() && self.share.is_none()),
@@ -225,10 +232,12 @@ impl Turn<'_> {
 
     /// Runs one load, and returns its operations per second.
     fn measure(&mut self, load: &Load) -> Result<f64> {
-        let (options, row) = (self.prepare(load)?, load.row());
+        let (mut options, row) = (self.prepare(load)?, load.row());
+        let length_min = options.seconds;
+        options.seconds = self.length_max(length_min);
         let nodes = self.cluster.meter()?.pids;
         let (due, term) = (options.rate, self.term(load)?);
-        let (mut rates, mut recording) = (None, None);
+        let (mut rates, mut recording, mut inside) = (None, None, None);
         let (measurement, used) = self.with(load.beside.as_ref(), &row, |turn| {
             if let Some(region) = load.region {
                 let (watched, network) = (turn.watched(region)?, turn.cluster.site.network()?);
@@ -241,10 +250,16 @@ impl Turn<'_> {
             }
             let task = turn.start(options, load.items, Some(load))?;
             recording = turn.record()?;
+            let observer = turn.observe()?;
             if !task.has_ended() {
                 turn.during(&load.during)?;
             }
-            measured(task)
+            if let Some(observer) = &observer {
+                observer.wait_for_compactions(&task, length_min);
+            }
+            let done = measured(task)?;
+            inside = observer.map(Observer::finish).transpose()?;
+            Ok(done)
         })?;
         for (class, errors) in &measurement.errors_by_class {
             eprintln!(
@@ -268,6 +283,7 @@ impl Turn<'_> {
         }
         self.add_profile(&row, recording)?;
         self.report(&row, &figures)?;
+        self.report_inside(&row, measurement.seconds, inside)?;
         self.judge_expiry(&row, &measurement, used.sessions)?;
         self.wait_until_idle()?;
         Ok(measurement.throughput)
@@ -450,10 +466,12 @@ impl Turn<'_> {
         let token = load.and_then(|load| load.token);
         let has_events = load.is_some_and(|load| !load.during.is_empty());
         let spreads_reads = load.is_some_and(|load| load.spread);
+        let is_fleet = load.is_some_and(|load| load.fleet);
         Ok(move |signals: &Signals| {
             let job = Job {
                 site: &site,
                 spreads_reads,
+                is_fleet,
                 options: options.clone(),
                 existing,
                 timeout,

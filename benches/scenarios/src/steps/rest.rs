@@ -87,8 +87,10 @@ impl Turn<'_> {
             let at = (&*self.part.name, self.round);
             Some(self.samples.last(at, store, row, Figure::Memory)? as u64)
         };
-        let both = memory_of(holdfast::Holdfast.name()).zip(memory_of(site.system.name()));
-        let Some((wanted, taken)) = both.filter(|(wanted, taken)| wanted > taken) else {
+        let both = memory_of(holdfast::Holdfast::Measured.name()).zip(memory_of(site.system.name()));
+        let Some((wanted, taken)) =
+            both.filter(|(wanted, taken)| wanted > taken && !site.system.is_holdfast())
+        else {
             return Ok(());
         };
         let cache_mib = site.tuning.memory_mib + wanted - taken;

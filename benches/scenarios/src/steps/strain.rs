@@ -9,8 +9,7 @@ use holdfast_local::Endpoint;
 use super::Turn;
 use crate::cluster::Site;
 use crate::sample::{Figure, mib};
-use crate::stores::System;
-use crate::stores::holdfast::{CALL_LIMIT, Holdfast, client};
+use crate::stores::holdfast::{CALL_LIMIT, client};
 use crate::task::{Signals, Task, block_on};
 use crate::usage::{peak_memory_bytes, reset_peak_memory};
 
@@ -23,7 +22,7 @@ impl Turn<'_> {
         let site = self.cluster.site.clone();
         let is_shown =
             self.part.show.contains(&Figure::Stalled) || self.part.show.contains(&Figure::MemoryPeak);
-        if !is_shown || site.system.name() != Holdfast.name() {
+        if !is_shown || !site.system.is_holdfast() {
             return Ok((work()?, Vec::new()));
         }
         let (nodes, pids): (Vec<u64>, Vec<u32>) = self.cluster.meter()?.pids.into_iter().unzip();

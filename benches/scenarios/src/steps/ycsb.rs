@@ -90,7 +90,9 @@ impl Ycsb {
 /// The options of the store's binding.
 fn binding(site: &Site) -> Result<String> {
     match site.system.name() {
-        "holdfast" => Ok("-db dev.holdfast.ycsb.HoldfastBinding -p table=default".to_owned()),
+        _ if site.system.is_holdfast() => {
+            Ok("-db dev.holdfast.ycsb.HoldfastBinding -p table=default".to_owned())
+        }
         "postgres-bare" => {
             let primary = site.layout.address(Endpoint::Client, site.system.leader(site)?);
             let url = format!("jdbc:postgresql://{primary}/postgres?user=postgres");

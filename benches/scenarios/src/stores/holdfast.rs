@@ -2,6 +2,8 @@
 
 mod callers;
 pub(crate) mod items;
+pub(crate) mod manifest;
+pub(crate) mod metrics;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,16 +25,28 @@ use crate::usage::allocated_where;
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(10);
 /// Time limit for reading a status. A starting node may accept a connection but respond late.
 const STATUS_LIMIT: Duration = Duration::from_millis(500);
-/// Maximum number of SDK clients of a load. Each has one connection to the leader.
+/// Maximum number of SDK clients of a load that is no fleet. Each has one connection to the leader.
 const CLIENTS_MAX: usize = 2;
 
 /// The store that all this is about.
 #[derive(Debug)]
-pub(crate) struct Holdfast;
+pub(crate) enum Holdfast {
+    /// With the program of `--holdfast`.
+    Measured,
+    /// With the program of `--baseline`.
+    Baseline,
+}
 
 impl System for Holdfast {
     fn name(&self) -> &'static str {
-        "holdfast"
+        match self {
+            Holdfast::Measured => "holdfast",
+            Holdfast::Baseline => "baseline",
+        }
+    }
+
+    fn is_holdfast(&self) -> bool {
+        true
     }
 
     fn program(&self, holdfast: &Path) -> Result<PathBuf> {
@@ -120,7 +134,10 @@ impl System for Holdfast {
     }
 
     fn drive(&self, site: &Site, job: Job<'_>) -> Result<Done> {
-        let clients = job.clients().min(CLIENTS_MAX);
+        let clients = match job.is_fleet {
+            true => job.clients(),
+            false => job.clients().min(CLIENTS_MAX),
+        };
         let (mut caller, mut options) = ("", CallOptions::deadline(CALL_LIMIT));
         if let Some(limit) = job.limit {
             items::limit_caller(site, limit)?;

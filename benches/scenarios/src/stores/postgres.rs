@@ -101,7 +101,8 @@ impl System for Schema {
         let connections = job
             .clients()
             .min(site.tuning.connections.max(site.tuning.readers));
-        let connect = async || Ok(driver(site, *self, connections));
+        let is_fleet = job.is_fleet;
+        let connect = async || Ok(driver(site, *self, connections).for_fleet(is_fleet));
         match job.items {
             Some(items) => job.run_items(items, connect),
             None => job.run(connect),

@@ -20,6 +20,8 @@
 //! are pipelined. Each create is still a transaction of its own, and the next one on its connection
 //! waits until it is committed. So compare gathered creates also with those from the pool.
 //!
+//! In a *fleet*, each client has one connection for all its statements, and shares nothing.
+//!
 //! All operations go to the primary. Its reads are up to date unless another node was promoted
 //! without its knowledge.
 
@@ -157,6 +159,7 @@ pub(crate) struct Postgres {
     /// Shared connections. Client `n` uses the one at index `n` modulo their number.
     shared: Vec<OnceCell<Arc<Connection>>>,
     writers: Arc<logins::Writers>,
+    is_fleet: bool,
 }
 
 /// Connections that are used by one client at a time.
@@ -179,6 +182,21 @@ struct Borrowed<'a> {
 }
 
 impl Pool {
+    /// An empty pool, which may get this many connections.
+    fn new(connections: usize, readers: usize) -> Arc<Self> {
+        Arc::new(Pool {
+            permits: Semaphore::new(0),
+            read_permits: Semaphore::new(readers.max(1)),
+            idle: Mutex::new(Vec::new()),
+            unopened: AtomicUsize::new(connections),
+        })
+    }
+
+    fn add(&self, connection: Arc<Connection>) {
+        self.lock().push(connection);
+        self.permits.add_permits(1);
+    }
+
     async fn borrow_to_read(&self) -> Result<Borrowed<'_>, Failure> {
         let read_permit = self.read_permits.acquire().await.map_err(closed)?;
         let mut borrowed = self.borrow().await?;
@@ -232,6 +250,7 @@ struct Connection {
     login_record: Statement,
     complete_login: OnceCell<Statement>,
     check: OnceCell<Statement>,
+    extend: OnceCell<Statement>,
     imports: OnceCell<(Statement, Statement)>,
     items: OnceCell<items::Statements>,
 }
@@ -240,18 +259,30 @@ impl Postgres {
     /// Opens no connections yet. Each session opens those that it needs.
     pub(crate) fn new(primary: String, schema: Schema, connections: usize, readers: usize) -> Self {
         Postgres {
-            pool: Arc::new(Pool {
-                permits: Semaphore::new(0),
-                read_permits: Semaphore::new(readers.max(1)),
-                idle: Mutex::new(Vec::new()),
-                unopened: AtomicUsize::new(connections),
-            }),
+            pool: Pool::new(connections, readers),
             shared: (0..readers.max(1)).map(|_| OnceCell::new()).collect(),
             // A lane waits for each page that it lacks, so a slow disk needs more.
             writers: Arc::new(logins::Writers::new(primary.clone(), (readers / 2).max(1))),
             primary,
             schema,
+            is_fleet: false,
         }
+    }
+
+    /// In a fleet, each session has one connection of its own.
+    pub(crate) fn for_fleet(self, is_fleet: bool) -> Self {
+        Postgres { is_fleet, ..self }
+    }
+
+    async fn session_of_fleet(&self) -> Result<PostgresSession, Failure> {
+        let (connection, pool) = (self.connection().await?, Pool::new(0, 1));
+        pool.add(connection.clone());
+        Ok(PostgresSession {
+            writers: None,
+            schema: self.schema,
+            pool,
+            shared: connection,
+        })
     }
 
     /// Deletes what has expired every second, until `must_stop`.
@@ -292,6 +323,7 @@ impl Postgres {
                 login_record: client.prepare(sql.login_record).await?,
                 complete_login: OnceCell::new(),
                 check: OnceCell::new(),
+                extend: OnceCell::new(),
                 imports: OnceCell::new(),
                 items: OnceCell::new(),
                 client,
@@ -325,18 +357,19 @@ impl Store for Postgres {
     }
 
     async fn session(&self, client: usize) -> Result<PostgresSession, Failure> {
+        if self.is_fleet {
+            return self.session_of_fleet().await;
+        }
         let take_one = |left: usize| left.checked_sub(1);
         let unopened = &self.pool.unopened;
         if unopened
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take_one)
             .is_ok()
         {
-            let connection = self.connection().await?;
-            self.pool.lock().push(connection);
-            self.pool.permits.add_permits(1);
+            self.pool.add(self.connection().await?);
         }
         Ok(PostgresSession {
-            writers: self.writers.clone(),
+            writers: Some(self.writers.clone()),
             schema: self.schema,
             pool: self.pool.clone(),
             shared: self.shared_by(client).await?.clone(),
@@ -345,7 +378,8 @@ impl Store for Postgres {
 }
 
 pub(crate) struct PostgresSession {
-    writers: Arc<logins::Writers>,
+    /// `None` in a fleet.
+    writers: Option<Arc<logins::Writers>>,
     schema: Schema,
     pool: Arc<Pool>,
     shared: Arc<Connection>,

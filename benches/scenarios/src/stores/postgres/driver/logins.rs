@@ -22,6 +22,12 @@ const CHECK: &str = "SELECT a.id, a.state, s.value, s.etag, s.expires FROM sessi
     JOIN accounts a ON a.id = s.account_id AND a.session_stamp = s.stamp \
     WHERE s.key = $1 AND s.expires > now()";
 
+/// An [`Extension`] that shares its statement with no other, and so needs no arrays.
+const EXTEND: &str = "WITH done AS (UPDATE sessions s SET expires = now() + make_interval(secs => $2), etag = s.etag + 1 \
+    FROM accounts a WHERE s.key = $1 AND s.expires > now() \
+    AND a.id = s.account_id AND a.session_stamp = s.stamp RETURNING s.account_id, s.etag) \
+    INSERT INTO requests (request_id, account_id, version) SELECT $3::uuid, account_id, etag FROM done";
+
 /// Columns of the login record.
 const PASSWORD_VERSION: usize = 3;
 const LAST_METHOD: usize = 5;
@@ -153,9 +159,9 @@ impl PostgresSession {
             stamp: record.get(SESSION_STAMP),
             login,
         };
-        let is_done = match write.login.is_gathered {
-            true => self.writers.write(&self.writers.completions, write).await?,
-            false => self.complete_alone(write).await?,
+        let is_done = match &self.writers {
+            Some(writers) if write.login.is_gathered => writers.write(&writers.completions, write).await?,
+            _ => self.complete_alone(write).await?,
         };
         match is_done {
             true => Ok(Some(record.get(0))),
@@ -196,7 +202,25 @@ impl PostgresSession {
             key: key.to_owned(),
             seconds: lifetime.as_secs_f64(),
         };
-        self.writers.write(&self.writers.extensions, write).await
+        match &self.writers {
+            Some(writers) => writers.write(&writers.extensions, write).await,
+            None => self.extend_alone(write).await,
+        }
+    }
+
+    async fn extend_alone(&self, write: Extension) -> Result<bool, Failure> {
+        let client = &self.shared.client;
+        let rows = async {
+            let statement = self
+                .shared
+                .extend
+                .get_or_try_init(|| client.prepare(EXTEND))
+                .await?;
+            client
+                .execute(statement, &[&write.key, &write.seconds, &Uuid::now_v7()])
+                .await
+        };
+        Ok(rows.await.map_err(|error| failure(&error))? > 0)
     }
 
     pub(super) async fn insert_logins(&self, ids: &[String]) -> Result<(), Failure> {
