@@ -296,7 +296,15 @@ async fn a_backup_of_a_release_and_its_log_become_a_cluster_with_the_same_state(
         let mut then = Then::read(&release);
         // The backups are the old cluster's.
         then.answers["backup"] = Value::Null;
-        assert_has_all_of(&then.answers, &answers(&cluster).await, "");
+        let today = answers(&cluster).await;
+        // A restore ends all sessions.
+        for (name, login) in then.answers["logins"].as_object_mut().unwrap() {
+            if let Some(stamp) = login.as_object_mut().unwrap().remove("sessionStamp") {
+                let new = today["logins"][name]["sessionStamp"].as_str().unwrap();
+                assert_ne!(stamp, new, "{name}");
+            }
+        }
+        assert_has_all_of(&then.answers, &today, "");
         repeat_create(&cluster, then.request_id.as_str().unwrap()).await;
         finalize(&cluster, "ada1").await;
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use holdfast_tests::cluster::{Cluster, Options};
@@ -74,7 +74,9 @@ async fn a_move_of_a_release_returns_and_switches_again() {
 
 /// It is no test of its own, because the stored nodes all have one address.
 async fn a_new_setup_protects_the_rows_of_a_switched_move() {
-    for release in releases_with(FILE) {
+    // The setups of later releases have the list of protected rows, and the paths of problems.
+    let lacks_list = |release: &PathBuf| release.ends_with("0.4.0") || release.ends_with("0.5.0");
+    for release in releases_with(FILE).into_iter().filter(lacks_list) {
         let Some(site) = Site::start("a_new_setup_protects", start(Some(&release.join(FILE)))).await else {
             return;
         };

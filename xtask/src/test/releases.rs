@@ -20,7 +20,12 @@ pub(super) struct Release {
 }
 
 /// All releases, the newest first.
-pub(super) const RELEASES: [Release; 5] = [
+pub(super) const RELEASES: [Release; 6] = [
+    Release {
+        version: "0.6.0",
+        commit: "532b6970093c73a25eefc3171438003b78694099",
+        stories: &["upgrade::", "disputes::"],
+    },
     Release {
         version: "0.5.0",
         commit: "8240201d96699474ebbcfb999bacbd7555d9ae93",
