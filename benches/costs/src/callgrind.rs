@@ -7,7 +7,7 @@
 use std::fs;
 use std::ops::{Add, Div};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
@@ -50,7 +50,7 @@ impl Counts {
         ["instructions"].into_iter().chain(CALLS.map(|(name, _)| name))
     }
 
-    pub(crate) fn instructions(&self) -> f64 {
+    fn instructions(&self) -> f64 {
         self.0[0]
     }
 
@@ -98,28 +98,37 @@ impl Div<usize> for Counts {
     }
 }
 
-/// Counts, and the dumps that they are from.
-#[derive(Default)]
-pub(crate) struct Profile {
-    pub(crate) counts: Counts,
-    dumps: Vec<String>,
-}
+/// The counts of some nodes, each with the dump that they are from.
+pub(crate) struct Profile(Vec<(Counts, String)>);
 
 impl Profile {
-    /// The sum of some nodes, for each of `units` calls or entries.
+    /// The counts for each of `units` calls or entries.
     pub(crate) fn of(dumps: Vec<String>, units: usize) -> Result<Self> {
-        let mut counts = Counts::default();
-        for dump in &dumps {
-            counts = counts + Counts::of_dump(dump)? / units;
+        let counted = |dump: String| Ok((Counts::of_dump(&dump)? / units, dump));
+        dumps.into_iter().map(counted).collect::<Result<_>>().map(Profile)
+    }
+
+    /// The sum of all nodes.
+    pub(crate) fn counts(&self) -> Counts {
+        self.0
+            .iter()
+            .fold(Counts::default(), |sum, (counts, _)| sum + *counts)
+    }
+
+    /// Takes the counts of each node that has fewer instructions in `other`.
+    pub(crate) fn improve(&mut self, other: Profile) {
+        for (best, new) in self.0.iter_mut().zip(other.0) {
+            if new.0.instructions() < best.0.instructions() {
+                *best = new;
+            }
         }
-        Ok(Profile { counts, dumps })
     }
 
     /// Writes a file for each node. The first is the leader's, if that was counted.
     pub(crate) fn keep(&self, directory: &Path, label: &str) -> Result<()> {
         fs::create_dir_all(directory)?;
         let name = label.replace(", ", ".").replace(' ', "-");
-        for (at, dump) in self.dumps.iter().enumerate() {
+        for (at, (_, dump)) in self.0.iter().enumerate() {
             fs::write(directory.join(format!("{name}.{at}")), dump)?;
         }
         Ok(())
@@ -157,21 +166,29 @@ impl Callgrind {
         wrapped
     }
 
-    /// Sends a monitor command, such as `zero`, and waits until it is done.
-    pub(crate) fn tell(&self, command: &str) -> Result<()> {
-        let mut vgdb = Command::new("vgdb");
-        vgdb.arg(format!("--pid={}", self.pid)).args(command.split(' '));
-        let output = vgdb
-            .output()
-            .context("cannot run vgdb, which is a part of Valgrind")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`vgdb {command}` failed: {said}");
+    /// Sends a monitor command, such as `zero`, to all at once, and waits until it is done.
+    pub(crate) fn tell(all: &[&Callgrind], command: &str) -> Result<()> {
+        let start = |one: &&Callgrind| {
+            let mut vgdb = Command::new("vgdb");
+            vgdb.arg(format!("--pid={}", one.pid)).args(command.split(' '));
+            vgdb.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()
+        };
+        for vgdb in all.iter().map(start).collect::<Vec<_>>() {
+            let output = vgdb.and_then(Child::wait_with_output);
+            let output = output.context("cannot run vgdb, which is a part of Valgrind")?;
+            let said = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success(), "`vgdb {command}` failed: {said}");
+        }
         Ok(())
     }
 
-    /// What was counted since the last `zero`.
-    pub(crate) fn dump(&self) -> Result<String> {
-        self.tell("dump")?;
+    /// What each has counted since the last `zero`.
+    pub(crate) fn dump(all: &[&Callgrind]) -> Result<Vec<String>> {
+        Self::tell(all, "dump")?;
+        all.iter().map(|one| one.take_dump()).collect()
+    }
+
+    fn take_dump(&self) -> Result<String> {
         for file in fs::read_dir(&self.directory)? {
             // The file without a number is written at the exit.
             let path = file?.path();
@@ -196,7 +213,7 @@ mod tests {
                     fn=write\ncfn=malloc_usable_size\ncalls=9 0\n0 9\ncfn=realloc\ncalls=1 0\n0 70\n\
                     totals: 800\n";
         let profile = Profile::of(vec![dump.into(), dump.into()], 4).unwrap();
-        assert_eq!(profile.counts, Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
+        assert_eq!(profile.counts(), Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 /// The libraries send a trace with each call.
 const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
 
-/// A connection to the client port of a node.
+/// A connection to a port of a node.
 pub(crate) struct Connection(Channel);
 
 impl Connection {

@@ -1,7 +1,8 @@
 //! What is counted.
 //!
 //! A node also works by the clock: heartbeats, gauges and background tasks. That only adds to a
-//! count. So a case repeats its calls in several *windows*, and the cheapest window counts.
+//! count. So a case repeats its calls in many short *windows*, and each node's cheapest window
+//! counts.
 
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
@@ -9,16 +10,16 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
-use crate::callgrind::Profile;
+use crate::callgrind::{Callgrind, Profile};
 use crate::cluster::{Cluster, Node};
 use crate::people;
 
 /// The calls in a batch.
 const BATCH: usize = 32;
-const WINDOWS: usize = 5;
+const WINDOWS: usize = 12;
 /// After a write, the followers get this long to learn of the commit. Otherwise chance would decide
 /// whether the news needs a message of its own.
-const COMMIT_NEWS: Duration = Duration::from_millis(40);
+const COMMIT_NEWS: Duration = Duration::from_millis(25);
 /// The sessions that expire together. Their removal must dwarf the wait for the next sweep.
 const EXPIRING: usize = 64 * BATCH;
 
@@ -106,10 +107,10 @@ impl Case {
             // Each window would find more blocks in RocksDB's cache, so there is only one.
             (Case::ColdCheck, 1) => (256, 1),
             (Case::ColdCheck, _) => (32, 1),
-            (Case::CachedCheck | Case::Get, 1) => (64, WINDOWS),
-            (Case::CachedCheck | Case::Get, _) => (32, WINDOWS),
-            (_, 1) => (12, WINDOWS),
-            _ => (4, WINDOWS),
+            (Case::CachedCheck | Case::Get, _) => (16, WINDOWS),
+            (Case::Login, 1) => (8, WINDOWS),
+            (_, 1) => (4, WINDOWS),
+            _ => (2, WINDOWS),
         };
         let is_cold = matches!(self, Case::ColdCheck | Case::Login);
         let mut send = async |sends: usize| {
@@ -126,11 +127,11 @@ impl Case {
         } else {
             sends * size
         };
-        let mut profiles = Vec::new();
-        for _ in 0..windows {
-            profiles.push(window(&cluster.nodes[nodes.clone()], units, send(sends)).await?);
+        let mut cheapest = window(&cluster.nodes[nodes.clone()], units, send(sends)).await?;
+        for _ in 1..windows {
+            cheapest.improve(window(&cluster.nodes[nodes.clone()], units, send(sends)).await?);
         }
-        Ok(cheapest(profiles))
+        Ok(cheapest)
     }
 
     async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {
@@ -148,24 +149,16 @@ impl Case {
 
 /// Counts what these nodes do during `work`, for each of `units`.
 async fn window(nodes: &[Node], units: usize, work: impl Future<Output = Result<()>>) -> Result<Profile> {
-    nodes.iter().try_for_each(|node| node.callgrind.tell("zero"))?;
+    let callgrinds: Vec<&Callgrind> = nodes.iter().map(|node| &node.callgrind).collect();
+    Callgrind::tell(&callgrinds, "zero")?;
     work.await?;
-    let dumps = nodes.iter().map(|node| node.callgrind.dump());
-    Profile::of(dumps.collect::<Result<_>>()?, units)
-}
-
-fn cheapest(profiles: Vec<Profile>) -> Profile {
-    let instructions = |profile: &Profile| profile.counts.instructions();
-    let cheapest = profiles
-        .into_iter()
-        .min_by(|a, b| instructions(a).total_cmp(&instructions(b)));
-    cheapest.unwrap_or_default()
+    Profile::of(Callgrind::dump(&callgrinds)?, units)
 }
 
 /// Lets many new sessions expire at one moment, and counts from then until they are removed.
 async fn expiry(cluster: &Cluster) -> Result<Profile> {
     let (leader, follower) = (&cluster.nodes[LEADER.start], &cluster.nodes[FOLLOWER.start]);
-    let before = people::sessions(&leader.connection).await?;
+    let before = people::sessions(&leader.admin).await?;
     // The logins are not counted, and are much faster without the instrumentation.
     cluster.tell_all("instrumentation off")?;
     let (began, first) = (Instant::now(), people::ACCOUNTS - EXPIRING - BATCH);
@@ -179,7 +172,7 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
     sleep(left.map_err(|_| anyhow::anyhow!("the logins took too long; run this on an idle machine"))?).await;
     let removed = async {
         let began = Instant::now();
-        while people::sessions(&follower.connection).await? > before + BATCH as u64 {
+        while people::sessions(&follower.admin).await? > before + BATCH as u64 {
             ensure!(
                 began.elapsed() < Duration::from_secs(300),
                 "the sessions are not removed"

@@ -18,7 +18,7 @@ use crate::calls::Connection;
 /// Callgrind makes a node fifty times slower. Enough memory that nothing is flushed while it counts.
 const SETTINGS: &str = "
 [limits]
-memory_budget_mib = 4096
+memory_budget_mib = 2048
 worker_threads = 1
 
 [disk]
@@ -37,6 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 pub(crate) struct Node {
     pub(crate) callgrind: Callgrind,
     pub(crate) connection: Connection,
+    pub(crate) admin: Connection,
 }
 
 pub(crate) struct Cluster {
@@ -85,6 +86,7 @@ impl Cluster {
             self.nodes.push(Node {
                 callgrind: Callgrind { pid, directory },
                 connection: Connection::to(&self.layout.address(Endpoint::Client, node.id))?,
+                admin: Connection::to(&self.layout.address(Endpoint::Admin, node.id))?,
             });
         }
         let leader = self.leader().await?;
@@ -94,9 +96,8 @@ impl Cluster {
 
     /// Sends a monitor command to each Callgrind.
     pub(crate) fn tell_all(&self, command: &str) -> Result<()> {
-        self.nodes
-            .iter()
-            .try_for_each(|node| node.callgrind.tell(command))
+        let callgrinds: Vec<&Callgrind> = self.nodes.iter().map(|node| &node.callgrind).collect();
+        Callgrind::tell(&callgrinds, command)
     }
 
     /// Fails if another node leads now, because calls were then forwarded.

@@ -74,7 +74,7 @@ async fn main() -> Result<()> {
             if let Some(directory) = &options.profiles {
                 profile.keep(directory, &label)?;
             }
-            table.add(label, profile.counts);
+            table.add(label, profile.counts());
         }
     }
     let path = options.stored.display();

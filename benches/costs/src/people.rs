@@ -103,7 +103,7 @@ pub(crate) async fn log_in(node: &Connection, people: Range<usize>, end: Option<
 }
 
 /// The number of stored sessions, with those that have expired. This needs no other node.
-pub(crate) async fn sessions(node: &Connection) -> Result<u64> {
+pub(crate) async fn sessions(admin: &Connection) -> Result<u64> {
     let request = v1::GetRealmRequest {
         name: REALM.to_owned(),
         consistency: Some(v1::Consistency {
@@ -111,7 +111,7 @@ pub(crate) async fn sessions(node: &Connection) -> Result<u64> {
             ..v1::Consistency::default()
         }),
     };
-    let mut found: Vec<v1::GetRealmResponse> = node.send(vec![request]).await?;
+    let mut found: Vec<v1::GetRealmResponse> = admin.send(vec![request]).await?;
     let usage = found.pop().and_then(|found| found.realm?.usage);
     Ok(usage.context("the realm has no usage")?.items)
 }
