@@ -117,6 +117,12 @@ const BACKGROUND_THREADS_MAX: usize = 32;
 /// than to read from another file.
 const BLOB_BYTES_MIN: u64 = 400;
 
+/// Compacts a table when half of a thousand neighbouring rows are deleted one by one. Otherwise
+/// scans have to skip all their tombstones. Range deletions do not count. Tables below 1 MiB are
+/// left alone: each extension of a session deletes a row, so every flush would cause a compaction.
+const COMPACT_ON_DELETION: &str = "table_properties_collectors={{id=CompactOnDeletionCollector;\
+    window_size=1024;deletion_trigger=512;deletion_ratio=0.5;min_file_size=1048576}}";
+
 /// The shared caches and the sizes derived from the memory budget.
 pub(crate) struct Tuning {
     pub(crate) cache: Cache,
@@ -280,9 +286,9 @@ impl Tuning {
             options.set_memtable_prefix_bloom_ratio(0.02);
         }
         if matches!(kind, Kind::Index | Kind::Series) {
-            // Compact when half of a thousand neighbouring rows are deleted one by one. Otherwise
-            // scans have to skip all their tombstones. Range deletions do not count.
-            options.add_compact_on_deletion_collector_factory(1024, 512, 0.5);
+            options = options
+                .get_options_from_string(COMPACT_ON_DELETION)
+                .expect("RocksDB knows this option");
         }
         if kind == Kind::Log {
             // Entries are deleted before compression or compaction could pay off.
