@@ -30,13 +30,13 @@ use crate::terminal::exit::{self, Exit, Failure};
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's options. By default it keeps freed memory for ten seconds or more. A node would then
-/// exceed its budget whenever its cache is refilled. Each thread also has a cache, which is kept
-/// small, because hundreds of threads may read files.
+/// exceed its budget whenever its cache is refilled. Each thread also has a cache. It keeps only
+/// small blocks, because hundreds of threads may read files, and enough of them for a batch.
 #[expect(unsafe_code, reason = "jemalloc reads a C string through this symbol")]
 #[unsafe(export_name = "malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 127] =
+static ALLOCATOR_OPTIONS: &[u8; 128] =
     b"background_thread:true,max_background_threads:1,dirty_decay_ms:1000,\
-    narenas_ratio:1,tcache_max:8192,tcache_nslots_small_max:32\0";
+    narenas_ratio:1,tcache_max:8192,tcache_nslots_small_max:200\0";
 
 /// A replicated database for customer accounts.
 #[derive(Debug, Parser)]
