@@ -48,6 +48,7 @@ mod regions;
 mod released;
 mod replace;
 mod search;
+mod stalled_disk;
 mod support;
 mod tls;
 mod tokens;

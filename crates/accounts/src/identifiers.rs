@@ -404,7 +404,7 @@ fn record_old_forms<V: View>(draft: &mut Draft<'_, V>, taken: &[&Identifier]) {
             oldest_normalizer,
             ..realm.clone()
         };
-        draft.put(RowKey::Realm(realm.number), Row::Realm(realm));
+        draft.put(RowKey::Realm(realm.number), Row::Realm(Box::new(realm)));
     }
 }
 

@@ -69,7 +69,6 @@ macro_rules! types_of_rows {
 
         /// The value of a row.
         #[derive(Debug, Clone, PartialEq)]
-        #[expect(clippy::large_enum_variant, reason = "a plan has only a few rows")]
         pub enum Row {
             $($(#[$doc])* $kind($value),)*
         }
@@ -126,7 +125,7 @@ rows! {
         /// The action to take at a deadline.
         Due: DueKey => DueAction;
         /// A realm's own record.
-        Realm: RealmNumber => Realm;
+        Realm: RealmNumber => Box<Realm>;
         /// A revision of an account that a legal hold keeps.
         Held: HeldKey => Account;
         /// What an account knows of its items. It outlives a purge until they are removed.

@@ -631,7 +631,7 @@ fn a_restored_identifier_makes_a_new_realm_look_for_old_forms() {
     );
     world.view.apply(&plan, NOW).unwrap();
     let written = plan.writes.iter().find_map(|(_, row)| match row {
-        Some(Row::Realm(realm)) => Some(realm.clone()),
+        Some(Row::Realm(realm)) => Some((**realm).clone()),
         _ => None,
     });
     world.realm = written.expect("the realm records the old form");

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::{
-    AtOnce, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View,
+    AtOnce, Batch, Checked, Direction, Engine, EngineError, Row, Seq, Stall, Usage, View, Written,
 };
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::{Obstacle, Progress, Rewrite, Rewriting};
@@ -81,6 +81,15 @@ impl Engine for FailStop {
     async fn sync(&self) -> Result<Seq, EngineError> {
         self.unless_failed()?;
         let synced = self.engine.sync().await;
+        if planted!("retry-after-failed-sync") {
+            return synced;
+        }
+        told(&self.fatal, synced)
+    }
+
+    async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
+        self.unless_failed()?;
+        let synced = self.engine.write_and_sync(batch, written).await;
         if planted!("retry-after-failed-sync") {
             return synced;
         }

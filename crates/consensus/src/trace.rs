@@ -21,8 +21,8 @@ tokio::task_local! {
 }
 
 /// Runs work of a request, so that the messages it causes carry the request's W3C trace parent.
-pub async fn traced<F: Future>(trace_parent: String, work: F) -> F::Output {
-    PARENT.scope(trace_parent, work).await
+pub fn traced<F: Future>(trace_parent: String, work: F) -> impl Future<Output = F::Output> {
+    PARENT.scope(trace_parent, work)
 }
 
 /// The trace parent of the request that the current task works for; empty if there is none.

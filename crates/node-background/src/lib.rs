@@ -24,7 +24,7 @@ use holdfast_node_members::{
     applying, comparison, contacts, numbering, rebuilding, removal, roster, spares, zones,
 };
 use holdfast_node_observe::{Observer, health, logs, measuring};
-use holdfast_node_shard::Shard;
+use holdfast_node_shard::{Shard, lookups};
 use holdfast_node_transport::Health;
 use holdfast_node_write::{feature_level, sequencer};
 use tokio::task::JoinHandle;
@@ -116,6 +116,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     spawn("the number of voters", spares::keep(calls.clone()).boxed());
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", steer(shard.clone()).boxed());
+    spawn("the cache of lookups", lookups::expire(shard.clone()).boxed());
     spawn("recovering", recover(shard.clone()).boxed());
     spawn("measuring", measuring::measure(parts.clone()).boxed());
     spawn(

@@ -29,7 +29,7 @@ const IMPORT_PARTS: u32 = 4;
 /// Drafts get one part in this many of the same amount, because encoding one makes a second copy.
 const DRAFT_PARTS: u32 = 2;
 /// A draft of up to this size is not counted, so that large ones cannot harm ordinary reads.
-const SMALL_DRAFT_BYTES: usize = 16 << 10;
+pub const SMALL_DRAFT_BYTES: usize = 16 << 10;
 /// This many rows may be fetched at once even with a small budget, to keep a disk busy.
 const FETCHED_ROWS_MIN: usize = 256;
 

@@ -176,6 +176,16 @@ impl Timeline {
             .unwrap_or_else(|_| Timeline::begin())
     }
 
+    /// A timeline that begins as this one, for a request that goes its own way. It takes the steps.
+    pub fn fork(&self) -> Self {
+        let mut times = self.0.lock();
+        Timeline(Arc::new(Mutex::new(Times {
+            steps: times.steps.take(),
+            staleness: None,
+            ..*times
+        })))
+    }
+
     /// Runs work of this request.
     pub fn follow<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         TIMELINE.scope(self, work)

@@ -110,11 +110,13 @@ impl TraceContext {
     /// caller's span.
     fn parse(text: &str) -> Option<(Self, u64)> {
         let (known, rest) = text.split_at_checked(SHAPE.len())?;
-        let fits = |(byte, shape): (u8, u8)| match shape {
-            b'-' => byte == b'-',
-            _ => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
+        // Without branches, so that the compiler checks many bytes at once. Each call has a trace.
+        let fits = |(byte, shape): (&u8, &u8)| {
+            let is_digit = (byte.wrapping_sub(b'0') < 10) | (byte.wrapping_sub(b'a') < 6);
+            ((*shape == b'-') & (*byte == b'-')) | ((*shape != b'-') & is_digit)
         };
-        if !known.bytes().zip(SHAPE.bytes()).all(fits) {
+        let pairs = known.as_bytes().iter().zip(SHAPE.as_bytes());
+        if !pairs.fold(true, |all, pair| all & fits(pair)) {
             return None;
         }
         let (version, trace_id, parent, flags) = (&known[..2], &known[3..35], &known[36..52], &known[53..]);

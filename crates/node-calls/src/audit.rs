@@ -185,6 +185,14 @@ fn is_refusal(reason: Reason) -> bool {
     )
 }
 
+/// Records a call that has failed, if the reason is its caller's role or identity. This is all that
+/// the log has of most methods, so their calls need no [`Begun`].
+pub fn failed(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
+    if is_refusal(reason) {
+        refused(calls, call, method, reason);
+    }
+}
+
 /// Records that a caller lacked a role or a valid certificate.
 pub(crate) fn refused(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
     let call = AuditedCall {

@@ -39,6 +39,9 @@ const HELD_MAX: usize = 4_096;
 /// A realm and a caller. `None`: the whole realm.
 type Share = (RealmNumber, Option<String>);
 
+/// The shares that a call uses, with their requests per second.
+pub struct Limits(Vec<(Share, u32)>);
+
 /// The shares that were used lately.
 pub struct Rates {
     paid: Mutex<Paid>,
@@ -65,11 +68,19 @@ struct Paid {
 }
 
 impl Rates {
+    /// The limits for the realm and the caller of a call.
+    pub fn limits(&self, shard: &Shard, call: &Call) -> Limits {
+        Limits(
+            realm_of(shard, call).map_or_else(Vec::new, |realm| limits(&realm.value, call.caller.as_str())),
+        )
+    }
+
     /// Counts a call that stands for `weight` requests, or refuses it.
-    pub fn admit(&self, shard: &Shard, call: &Call, weight: usize) -> Result<(), Problem> {
-        realm_of(shard, call).map_or(Ok(()), |realm| {
-            self.take(&realm.value, call.caller.as_str(), weight, Instant::now())
-        })
+    pub fn admit(&self, limits: &Limits, weight: usize) -> Result<(), Problem> {
+        if limits.0.is_empty() {
+            return Ok(());
+        }
+        self.take(&limits.0, weight, Instant::now())
     }
 
     /// Counts a part of a stream, which cannot be refused. Returns when the next part may follow,
@@ -93,14 +104,10 @@ impl Rates {
         }
     }
 
-    fn take(&self, realm: &Realm, caller: &str, weight: usize, now: Instant) -> Result<(), Problem> {
-        let limits = limits(realm, caller);
-        if limits.is_empty() {
-            return Ok(());
-        }
+    fn take(&self, limits: &[(Share, u32)], weight: usize, now: Instant) -> Result<(), Problem> {
         let mut paid = self.paid.lock();
         // A refused call costs nothing. Otherwise one caller could use up the share of its realm.
-        for (key, limit) in &limits {
+        for (key, limit) in limits {
             let ahead = paid
                 .until
                 .get(key)
@@ -109,7 +116,7 @@ impl Rates {
                 return Err(used_up(key.1.is_some(), *limit, ahead - BURST));
             }
         }
-        paid.pay(limits, weight, now);
+        paid.pay(limits.to_vec(), weight, now);
         Ok(())
     }
 }
@@ -200,8 +207,8 @@ mod tests {
         let (mut flood, mut calm) = (0, 0);
         for ms in 0..10_000 {
             let now = start + Duration::from_millis(ms);
-            flood += u32::from(rates.take(&realm, "flood", 1, now).is_ok());
-            calm += u32::from(ms % 25 == 0 && rates.take(&realm, "calm", 1, now).is_ok());
+            flood += u32::from(rates.take(&limits(&realm, "flood"), 1, now).is_ok());
+            calm += u32::from(ms % 25 == 0 && rates.take(&limits(&realm, "calm"), 1, now).is_ok());
         }
         // Ten seconds, and one second's worth at once.
         assert_eq!((flood, calm), (1_100, 400));
@@ -210,18 +217,18 @@ mod tests {
     #[test]
     fn a_batch_counts_in_full_and_the_hint_is_long_enough() {
         let (rates, realm, now) = (Rates::default(), realm(0, 10), Instant::now());
-        rates.take(&realm, "shop", 100, now).unwrap();
+        rates.take(&limits(&realm, "shop"), 100, now).unwrap();
         let wait = rates
-            .take(&realm, "shop", 1, now)
+            .take(&limits(&realm, "shop"), 1, now)
             .unwrap_err()
             .retry_after
             .unwrap();
         assert!(
             rates
-                .take(&realm, "shop", 1, now + Duration::from_secs(8))
+                .take(&limits(&realm, "shop"), 1, now + Duration::from_secs(8))
                 .is_err()
         );
-        rates.take(&realm, "shop", 1, now + wait).unwrap();
+        rates.take(&limits(&realm, "shop"), 1, now + wait).unwrap();
     }
 
     /// How many refusals `threads` get in ten seconds, if each calls once per millisecond.
@@ -256,8 +263,7 @@ mod tests {
         for second in 0..10_000 {
             rates
                 .take(
-                    &realm,
-                    &second.to_string(),
+                    &limits(&realm, &second.to_string()),
                     1,
                     start + Duration::from_secs(second),
                 )

@@ -6,7 +6,7 @@
 
 use std::future::Future;
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use holdfast_api::methods::{self, Method};
 use holdfast_node_base::failure::Failure;
@@ -20,6 +20,7 @@ use holdfast_wire::status::code_name;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Response, Status};
+use tracing::Instrument;
 
 use crate::Calls;
 use crate::slow_requests::Ended;
@@ -27,83 +28,78 @@ use crate::slow_requests::Ended;
 /// How a request has reached its handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// From its caller, just now.
-    Direct,
-    /// From another node.
-    Forwarded,
+    /// Alone, just now.
+    Alone,
+    /// In a batch, just now.
+    Batched,
     /// It is a read, which has waited for the barrier of its batch since this time.
     Confirmed(Instant),
 }
 
-/// A request in progress. It ends when this is dropped, whether it was answered or given up.
-pub struct Running<'a> {
+/// A request that another node has forwarded. It ends when this is dropped, whether it was answered
+/// or given up.
+pub struct Forwarded<'a> {
     calls: &'a Calls,
     method: &'a str,
     trace: &'a TraceContext,
-    forwarded: bool,
     started: Instant,
+    /// How it spends its time.
     pub timeline: Timeline,
     /// The code of the answer, once there is one.
     pub code: Code,
 }
 
-impl<'a> Running<'a> {
-    pub fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext, way: Way) -> Self {
-        let (stage, started) = match way {
-            Way::Confirmed(since) => (Stage::Confirm, since),
-            Way::Direct | Way::Forwarded => (Stage::Prepare, Instant::now()),
-        };
-        Running {
+impl<'a> Forwarded<'a> {
+    /// Begins to observe a request that has just arrived.
+    pub fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext) -> Self {
+        let started = Instant::now();
+        Forwarded {
             calls,
             method,
             trace,
-            forwarded: way == Way::Forwarded,
             started,
-            timeline: Timeline::begun(stage, started, trace.span.is_some()),
+            timeline: Timeline::begun(Stage::Prepare, started, trace.span.is_some()),
             code: Code::Cancelled,
         }
     }
-
-    /// The time since it began.
-    pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
-    }
-
-    /// The spans of the request. `None`: it is not exported.
-    fn spans(&self) -> Option<RequestSpans> {
-        Some(RequestSpans {
-            ids: self.trace.span?,
-            trace_id: self.trace.trace_id.clone(),
-            method: self.method.to_owned(),
-            code: self.code,
-            forwarded: self.forwarded,
-            steps: self.timeline.take_steps()?,
-            ended: SystemTime::now(),
-            duration: self.elapsed(),
-        })
-    }
 }
 
-impl Drop for Running<'_> {
+impl Drop for Forwarded<'_> {
     fn drop(&mut self) {
         let ended = Ended {
             method: self.method,
             trace_id: &self.trace.trace_id,
             code: self.code,
-            duration: self.elapsed(),
-            forwarded: self.forwarded,
+            duration: self.started.elapsed(),
+            forwarded: true,
         };
-        let clock = &self.calls.node.clock;
-        let slow_requests = &self.calls.slow_requests;
-        // A forwarded request is counted by the node that received it from the client.
-        if slow_requests.ended(|| clock.now(), &ended, &self.timeline) && !self.forwarded {
-            metrics::counter!(SLOW_REQUESTS_TOTAL).increment(1);
-        }
-        if let Some(exporter) = &self.calls.exporter
-            && let Some(spans) = self.spans()
-        {
-            exporter.send(spans);
-        }
+        report(self.calls, &ended, self.trace, &self.timeline);
+    }
+}
+
+/// Logs a request if it was slow, and exports its spans if its trace is sampled.
+fn report(calls: &Calls, ended: &Ended<'_>, trace: &TraceContext, timeline: &Timeline) {
+    // A forwarded request is counted by the node that received it from the client.
+    if calls
+        .slow_requests
+        .ended(|| calls.node.clock.now(), ended, timeline)
+        && !ended.forwarded
+    {
+        metrics::counter!(SLOW_REQUESTS_TOTAL).increment(1);
+    }
+    if let (Some(exporter), Some(ids)) = (&calls.exporter, trace.span)
+        && let Some(steps) = timeline.take_steps()
+    {
+        exporter.send(RequestSpans {
+            ids,
+            trace_id: trace.trace_id.clone(),
+            method: ended.method.to_owned(),
+            code: ended.code,
+            forwarded: ended.forwarded,
+            steps,
+            ended: SystemTime::now(),
+            duration: ended.duration,
+        });
     }
 }
 
@@ -132,47 +128,136 @@ fn requests(method: &Method, code: Code) -> metrics::Counter {
     metrics::counter!(RPC_REQUESTS_TOTAL, "method" => method.name, "code" => code_name(code))
 }
 
-/// Counts a call while it runs and when it ends, even if the caller leaves before the end.
-struct Observed<'a> {
+/// Calls of one method that began together. Each is counted while it runs and when it ends, even if
+/// its caller leaves before the end. They share one timeline, so a call whose trace is exported
+/// must be observed alone.
+pub struct Observed<'a> {
     calls: &'a Calls,
     method: &'static Method,
     series: &'static Series,
-    request: Running<'a>,
+    started: Instant,
+    timeline: Timeline,
+    /// The trace of each call, until it has ended.
+    open: Vec<Option<TraceContext>>,
 }
 
 impl<'a> Observed<'a> {
-    fn begin(calls: &'a Calls, method: &'static Method, trace: &'a TraceContext, way: Way) -> Self {
+    /// Begins to observe one call for each trace.
+    pub fn begin(calls: &'a Calls, method: &'static Method, traces: Vec<TraceContext>, way: Way) -> Self {
+        let (stage, started) = match way {
+            Way::Confirmed(since) => (Stage::Confirm, since),
+            Way::Alone | Way::Batched => (Stage::Prepare, Instant::now()),
+        };
         let series = Series::of(method);
-        series.in_flight.increment(1);
+        series.in_flight.increment(traces.len() as f64);
+        let is_exported = traces.iter().any(|trace| trace.span.is_some());
         Observed {
             calls,
             method,
             series,
-            request: Running::begin(calls, method.name, trace, way),
+            started,
+            timeline: Timeline::begun(stage, started, is_exported),
+            open: traces.into_iter().map(Some).collect(),
         }
     }
-}
 
-impl Drop for Observed<'_> {
-    fn drop(&mut self) {
-        let (code, took) = (self.request.code, self.request.elapsed());
+    /// Observes one of the calls by itself from now on, and returns its trace too.
+    pub fn split_off(&mut self, at: usize) -> (Self, TraceContext) {
+        let trace = self.open[at].take().expect("a call ends only once");
+        let alone = Observed {
+            timeline: self.timeline.fork(),
+            open: vec![Some(trace.clone())],
+            ..*self
+        };
+        (alone, trace)
+    }
+
+    /// The span, the timeline and the trace for the work of these calls. Messages to other nodes
+    /// and log lines get `trace`.
+    pub fn scope(&self, trace: &TraceContext) -> Scope {
+        Scope {
+            span: span(self.method, trace),
+            timeline: self.timeline.clone(),
+            trace_parent: trace.to_header(),
+        }
+    }
+
+    /// Counts the end of a call. The answer to a stale read gets its age.
+    pub fn end<T>(&mut self, at: usize, result: Result<T, Failure>) -> Result<Response<T>, Status> {
+        let trace = self.open[at].take().expect("a call ends only once");
+        let mut answer = result.map(Response::new).map_err(Status::from);
+        if let Err(status) = &answer {
+            log_failure(self.method, &trace, status);
+        }
+        if let Some(age) = self.timeline.staleness() {
+            let mut value = MetadataValue::from(age.as_micros().div_ceil(1_000) as u64);
+            value.set_sensitive(true);
+            metadata_of(&mut answer).insert(STALENESS, value);
+        }
+        self.count(&trace, answer.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        answer
+    }
+
+    fn count(&self, trace: &TraceContext, code: Code) {
+        let (method, took) = (self.method, self.started.elapsed());
         self.series.in_flight.decrement(1);
         match code {
             Code::Ok => self.series.ok.increment(1),
-            code => requests(self.method, code).increment(1),
+            code => requests(method, code).increment(1),
         }
         self.series.duration.record(took.as_secs_f64());
-        if self.method.is_quick() {
-            self.calls.load.ended(self.method, code, took);
+        if method.is_quick() {
+            self.calls.load.ended(method, code, took);
         }
         // A node whose reads all time out is not idle. Refusals say nothing about waiting.
         let has_read = matches!(
             code,
             Code::Ok | Code::NotFound | Code::DeadlineExceeded | Code::Cancelled
         );
-        if self.method.permit == methods::Permit::Read && self.method.is_on_client_port() && has_read {
-            self.calls.node.budget.read_took(self.method.number, took);
+        if method.permit == methods::Permit::Read && method.is_on_client_port() && has_read {
+            self.calls.node.budget.read_took(method.number, took);
         }
+        let ended = Ended {
+            method: method.name,
+            trace_id: &trace.trace_id,
+            code,
+            duration: took,
+            forwarded: false,
+        };
+        report(self.calls, &ended, trace, &self.timeline);
+    }
+}
+
+impl Drop for Observed<'_> {
+    fn drop(&mut self) {
+        for trace in self.open.iter().flatten() {
+            self.count(trace, Code::Cancelled);
+        }
+    }
+}
+
+/// What code deep inside a call knows about it.
+pub struct Scope {
+    span: tracing::Span,
+    timeline: Timeline,
+    trace_parent: String,
+}
+
+impl Scope {
+    /// Runs the work of the calls.
+    pub fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        let work = self.timeline.follow(work).instrument(self.span);
+        holdfast_consensus::traced(self.trace_parent, work)
+    }
+}
+
+fn log_failure(method: &Method, trace: &TraceContext, status: &Status) {
+    let (method, trace_id, code) = (method.name, &trace.trace_id, code_name(status.code()));
+    match status.code() {
+        Code::Internal | Code::Unknown | Code::DataLoss => {
+            tracing::error!(method, trace_id, code, why = status.message(), "call failed");
+        }
+        _ => tracing::debug!(method, trace_id, code, "call refused"),
     }
 }
 
@@ -181,42 +266,17 @@ const LEADER: &str = "holdfast-leader";
 /// The response metadata with the maximum age of a stale read, milliseconds.
 pub const STALENESS: &str = "holdfast-staleness-ms";
 
-/// Runs a call in its span and counts it. The answer to a stale read gets its age.
+/// Runs a call that has come alone, counts it, and gives its answer the usual metadata.
 pub async fn observe<T>(
     calls: &Calls,
     method: &'static Method,
     trace: &TraceContext,
-    way: Way,
     call: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Response<T>, Status> {
-    use tracing::Instrument;
-
-    let span = span(method, trace);
-    let mut observed = Observed::begin(calls, method, trace, way);
-    let call = observed.request.timeline.clone().follow(call);
-    let result = call.instrument(span.clone()).await.map_err(Status::from);
-    observed.request.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
-    if let Err(status) = &result {
-        let (method, trace_id) = (method.name, &trace.trace_id);
-        match status.code() {
-            Code::Internal | Code::Unknown | Code::DataLoss => {
-                tracing::error!(
-                    method,
-                    trace_id,
-                    code = code_name(status.code()),
-                    why = status.message(),
-                    "call failed"
-                );
-            }
-            code => tracing::debug!(method, trace_id, code = code_name(code), "call refused"),
-        }
-    }
-    let mut answer = result.map(Response::new);
-    if let Some(age) = observed.request.timeline.staleness() {
-        let mut value = MetadataValue::from(age.as_micros().div_ceil(1_000) as u64);
-        value.set_sensitive(true);
-        metadata_of(&mut answer).insert(STALENESS, value);
-    }
+    let mut observed = Observed::begin(calls, method, vec![trace.clone()], Way::Alone);
+    let result = observed.scope(trace).run(call).await;
+    let mut answer = observed.end(0, result);
+    add_metadata(calls, method, trace, &mut answer);
     answer
 }
 

@@ -258,8 +258,8 @@ pub struct LimitsSection {
     /// block cache, and a quarter limits the bytes of requests in progress. Arriving requests and
     /// unread answers may take another quarter on the client port, and less on the others. Beyond
     /// that, stalled calls end with RESOURCE_EXHAUSTED. Of what exceeds 128 MiB, a sixteenth is for
-    /// the newest log entries, and an eighth for recently read accounts. These also get an eighth
-    /// of what exceeds 256 MiB.
+    /// the newest log entries. Recently used accounts and sessions get a quarter of what exceeds
+    /// 192 MiB, but at least 32 MiB, or a sixth of a smaller budget.
     /// Default: a quarter of the memory of the machine or container, and at least 512.
     pub memory_budget_mib: u64,
     /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are
@@ -320,6 +320,34 @@ impl LimitsSection {
     /// Maximum number of bytes of requests in flight: a quarter of the memory budget.
     pub fn in_flight_bytes_max(&self) -> u64 {
         self.memory_budget_mib * 1024 * 1024 / 4
+    }
+
+    /// The part of the memory budget beyond what the program, its threads and its tables of phone
+    /// numbers take in any case, bytes.
+    pub fn free_bytes(&self) -> usize {
+        let budget = self.budget_bytes();
+        budget.saturating_sub(128 << 20).max(budget / 2)
+    }
+
+    /// The size of the row cache, bytes.
+    pub fn row_cache_bytes(&self) -> usize {
+        self.cache_bytes() - self.lookup_cache_bytes()
+    }
+
+    /// The size of the cache of lookups by key, bytes.
+    pub fn lookup_cache_bytes(&self) -> usize {
+        self.cache_bytes() / 8
+    }
+
+    /// A row from these caches costs a tenth of one from the engine's. They get a quarter of a large
+    /// budget, and of a small one enough for the sessions in use.
+    fn cache_bytes(&self) -> usize {
+        let budget = self.budget_bytes();
+        (budget.saturating_sub(192 << 20) / 4).max((budget / 6).min(32 << 20))
+    }
+
+    fn budget_bytes(&self) -> usize {
+        usize::try_from(self.memory_budget_mib * 1024 * 1024).unwrap_or(usize::MAX)
     }
 }
 

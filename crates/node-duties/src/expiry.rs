@@ -28,7 +28,8 @@ pub async fn expire(duty: &Duty) -> Result<(), Failure> {
             .read(move |input| any_request_before(&*input.view, before, first, last))
             .await?
     {
-        propose(&duty.shard, Body::ExpireRequests { before, first, last }).await?;
+        let expiry = propose(&duty.shard, Body::ExpireRequests { before, first, last });
+        duty.writer.between_entries(expiry).await?;
         duty.stepped(None);
     }
     Ok(())

@@ -62,7 +62,8 @@ pub async fn trim(duty: &Duty) -> Result<(), Failure> {
         .read(move |input| first_kept(&*view, applied, by_entries, input.sure_time))
         .await?
     {
-        propose(shard, Body::TrimChanges { index }).await?;
+        let trim = propose(shard, Body::TrimChanges { index });
+        duty.writer.between_entries(trim).await?;
     }
     duty.scan((), |input, ()| {
         let before = input.sure_time.minus(IMPORT_REST_MS);

@@ -43,7 +43,7 @@ impl AccountService for Service {
         &self,
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<Served<v1::GetAccountResponse>>, Status> {
-        self.read_as(request, Encoded::served).await
+        self.point_read_as(request, Encoded::served).await
     }
 
     async fn batch_get_accounts(

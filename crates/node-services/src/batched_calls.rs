@@ -1,15 +1,22 @@
 //! BatchService: calls of any batchable method, many in one request.
 //!
-//! Each call goes to the handler that would get it alone, with the batch's caller. So no check can
-//! differ. The changes begin together, which lets them share a log entry. The linearizable reads
-//! first wait for one barrier, with one permit. Then a read whose rows are in memory runs to its
-//! end at once, which costs far less than a hundred calls that are all under way.
+//! Each call takes the way that it would take alone, with the batch's caller. So no check can
+//! differ. What can be shared is done once:
+//!
+//! - The linearizable reads wait for one barrier, with one permit.
+//! - Point reads that are alike share a frame, a view and a fetch (`groups`).
+//! - Changes begin together, so their rows are fetched together and they share a log entry.
+//! - Answers that are ready together leave in one message (`outbox`).
 //!
 //! One task drives all calls to their end, however slowly the caller reads. A suspended call could
 //! hold a permit that others wait for. Instead, answers need memory until they are read.
 
-use std::collections::HashMap;
+mod groups;
+mod outbox;
+
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -19,59 +26,49 @@ use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use holdfast_api::methods::{Method, Rpc};
 use holdfast_api::{BATCH_ITEMS_MAX, decode_request};
-use holdfast_consensus::CatchUp;
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::admission::Work;
 use holdfast_node_base::deadline::{self, Deadline};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::{STALENESS, Way};
+use holdfast_node_calls::telemetry::Way;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::reads::{self, Passed};
-use holdfast_node_transport::{Backlog, Charge};
+use holdfast_node_transport::Backlog;
 use holdfast_types::FieldViolation;
-use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use holdfast_wire::status::{OutcomeView, Problem};
 use holdfast_wire::v1;
 use holdfast_wire::v1::batch_service_server::BatchService;
 use prost::Message;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 
+use self::outbox::Outbox;
 use super::Service;
+use crate::frame::Batched;
 use crate::leader_reads;
+use crate::point_reads::{WAITING_BYTES, crashed};
 
-/// An answer of up to this size is sent even if large ones have taken all their memory.
-const SMALL_BYTES: usize = 4 << 10;
-/// A message takes no more answers once it has this size. Most clients accept 4 MiB.
-const MESSAGE_BYTES: usize = 256 << 10;
-/// What a read that waits for the barrier counts as, beside its request.
-const WAITING_BYTES: usize = 512;
-
-type Answer = Result<Response<Bytes>, Status>;
 /// The handler of a method in its service.
 type Handle<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
+/// The work of the calls that have begun.
+type Running<'b> = FuturesUnordered<BoxFuture<'b, ()>>;
 
-/// A method, and how its encoded requests are answered.
+/// A method, and how its calls begin.
 struct Handler {
     method: &'static Method,
-    answer: fn(&Batch, Carried) -> BoxFuture<'_, Answer>,
+    begin: for<'b> fn(&'b Batch, Vec<Carried>, &Running<'b>),
 }
 
 /// A call that has not begun.
 struct Carried {
+    /// Its position in the batch.
+    index: usize,
     request: Bytes,
-    call: Call,
-    /// How long after the batch's arrival it is answered in any case.
-    last_word: Duration,
-}
-
-/// What a handler gets in place of the metadata and the connection, as an extension of its request.
-#[derive(Clone)]
-pub(super) struct Batched {
-    pub(super) call: Call,
-    pub(super) way: Way,
+    trace: TraceContext,
+    /// How long its caller waits, from the batch's arrival.
+    timeout: Duration,
 }
 
 /// The traits that [`Service`] implements.
@@ -80,25 +77,41 @@ mod servers {
     pub(super) use holdfast_wire::v1::*;
 }
 
-static HANDLERS: LazyLock<HashMap<&str, Handler>> = LazyLock::new(|| {
+/// Sorted by the names of their methods.
+static HANDLERS: LazyLock<Vec<Handler>> = LazyLock::new(|| {
     let mut all = Vec::new();
-    let mut add = |handler: Handler| all.push((handler.method.name, handler));
     macro_rules! method {
+        ($module:ident::$service:ident::$name:ident(GetAccountRequest)) => {
+            method!(GetAccountRequest)
+        };
+        ($module:ident::$service:ident::$name:ident(GetItemRequest)) => {
+            method!(GetItemRequest)
+        };
+        ($module:ident::$service:ident::$name:ident(LookupItemRequest)) => {
+            method!(LookupItemRequest)
+        };
+        ($point_read:ident) => {
+            all.push(Handler {
+                method: v1::$point_read::METHOD,
+                begin: groups::begin::<v1::$point_read>,
+            });
+        };
         ($module:ident::$service:ident::$name:ident($request:ident)) => {
-            add(Handler {
+            all.push(Handler {
                 method: v1::$request::METHOD,
-                answer: |batch, carried| {
-                    Box::pin(
-                        batch.carry(carried, |service, request: Request<v1::$request>| {
-                            servers::$module::$service::$name(service, request)
-                        }),
-                    )
+                begin: |batch, calls, running| {
+                    let handle: Handle<v1::$request, _> =
+                        |service, request| servers::$module::$service::$name(service, request);
+                    for call in calls {
+                        running.push(Box::pin(batch.carry(call, handle)));
+                    }
                 },
             });
         };
     }
     holdfast_api::for_each_batchable_method!(method);
-    all.into_iter().collect()
+    all.sort_by_key(|handler| handler.method.name);
+    all
 });
 
 #[tonic::async_trait]
@@ -107,36 +120,46 @@ impl BatchService for Service {
 
     async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
         let backlog = Backlog::of(request.extensions());
-        let response = self.call(request, async |message: v1::BatchRequest, call, permit| {
+        let admitted = self.call(request, async |message: v1::BatchRequest, call, permit| {
             let calls = with_handlers(message.calls)?;
+            let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
             let batch = Batch {
                 service: self.clone(),
                 barrier: barrier(self.shard.clone(), &call, calls.len()).boxed().shared(),
                 call,
                 arrived: Instant::now(),
-                backlog: backlog.clone(),
+                outbox,
             };
-            // It gets at most one message for each call.
-            let (sender, mut answers) = mpsc::unbounded_channel();
-            self.node.tasks.spawn(async move {
+            let held = (permit, self.node.tasks.enter());
+            let work = async move {
                 tokio::select! {
                     biased;
-                    () = sender.closed() => {}
-                    () = batch.run(calls, &sender) => {}
+                    () = batch.outbox.closed() => {}
+                    () = batch.run(calls) => {}
                 }
-                drop(permit);
-            });
-            Ok(stream::poll_fn(move |context| answers.poll_recv(context))
-                .map(|(response, _memory)| Ok(response))
-                .boxed())
+                drop(held);
+            };
+            Ok((work.boxed(), messages))
         });
-        let response = response.await?;
-        Ok(backlog.attach(response))
+        // The calls begin only now, because a failure of the batch itself says that none has.
+        let (metadata, (mut work, mut messages), extensions) = admitted.await?.into_parts();
+        // The headers leave with the first answers. Often these are all, and no task is needed.
+        let first = tokio::select! {
+            biased;
+            () = &mut work => None,
+            first = messages.recv() => {
+                tokio::spawn(work);
+                first
+            }
+        };
+        let messages = stream::iter(first).chain(stream::poll_fn(move |context| messages.poll_recv(context)));
+        let responses = messages.map(|(response, _memory)| Ok(response)).boxed();
+        Ok(backlog.attach(Response::from_parts(metadata, responses, extensions)))
     }
 }
 
-/// Finds the handler of each call, or refuses the batch.
-fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(&'static Handler, v1::BatchedCall)>, Problem> {
+/// Finds the position of each call's handler, or refuses the batch.
+fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedCall)>, Problem> {
     let invalid = |field: &str, why: &str| Problem::invalid(vec![FieldViolation::new(field, why)]);
     if !(1..=BATCH_ITEMS_MAX).contains(&calls.len()) {
         return Err(invalid(
@@ -144,9 +167,11 @@ fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(&'static Handler, v
             &format!("must be 1 to {BATCH_ITEMS_MAX}, are {}", calls.len()),
         ));
     }
-    let with_handler = |(at, call): (usize, v1::BatchedCall)| match HANDLERS.get(call.method.as_str()) {
-        Some(handler) => Ok((handler, call)),
-        None => Err(invalid(
+    let with_handler = |(at, call): (usize, v1::BatchedCall)| match HANDLERS
+        .binary_search_by(|handler| handler.method.name.cmp(&call.method))
+    {
+        Ok(handler) => Ok((handler, call)),
+        Err(_) => Err(invalid(
             &format!("calls[{at}].method"),
             "must be a batchable method, such as holdfast.v1.AccountService/GetAccount",
         )),
@@ -163,12 +188,7 @@ fn barrier(shard: Arc<Shard>, batch: &Call, calls: usize) -> impl Future<Output 
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));
         }
-        let catch_up = CatchUp::default();
-        tokio::select! {
-            biased;
-            passed = catch_up.observe(reads::read_barrier(&shard, deadline)) => Some(passed),
-            () = catch_up.takes(leader_reads::PATIENCE), if !shard.leadership().is_me => None,
-        }
+        leader_reads::unless_lagging(&shard, reads::read_barrier(&shard, deadline)).await
     })
 }
 
@@ -180,82 +200,83 @@ struct Batch {
     arrived: Instant,
     /// It begins when the first read waits for it.
     barrier: Shared<BoxFuture<'static, Option<Passed>>>,
-    backlog: Backlog,
+    outbox: Outbox,
 }
 
 impl Batch {
-    async fn run(
-        &self,
-        calls: Vec<(&'static Handler, v1::BatchedCall)>,
-        sender: &mpsc::UnboundedSender<(v1::BatchResponse, Vec<Charge>)>,
-    ) {
+    async fn run(&self, calls: Vec<(usize, v1::BatchedCall)>) {
         reached!("batch.calls-carried");
-        let mut running = FuturesUnordered::new();
-        for (index, (handler, call)) in (0..).zip(calls) {
-            running.push(self.answer(index, handler, call));
+        let mut running = Running::new();
+        for (handler, calls) in self.by_handler(calls) {
+            (HANDLERS[handler].begin)(self, calls, &running);
         }
-        while let Some(first) = running.next().await {
-            let (mut answers, mut bytes, mut next) = (Vec::new(), 0, Some(first));
-            let mut memory = Vec::new();
-            let leader = self.service.shard.leader_client_address().unwrap_or_default();
-            while let Some(mut answer) = next.take() {
-                answer.leader.clone_from(&leader);
-                bytes += answer.encoded_len();
-                answers.push(within(&self.backlog, &mut memory, answer));
-                if bytes < MESSAGE_BYTES {
-                    next = running.next().now_or_never().flatten();
+        let mut all = pin!(async {
+            while running.next().await.is_some() {
+                if self.outbox.take_turn() {
+                    // Reads from memory never wait, so large ones would keep other callers waiting.
+                    tokio::task::yield_now().await;
                 }
             }
-            if sender.send((v1::BatchResponse { answers }, memory)).is_err() {
-                return;
-            }
-            if bytes >= MESSAGE_BYTES {
-                // Reads from memory never wait, so large ones would keep other callers waiting.
-                tokio::task::yield_now().await;
-            }
-        }
+        });
+        poll_fn(|context| {
+            let progress = all.as_mut().poll(context);
+            self.outbox.send();
+            progress
+        })
+        .await;
     }
 
-    fn answer(
-        &self,
-        index: u32,
-        handler: &'static Handler,
-        call: v1::BatchedCall,
-    ) -> impl Future<Output = v1::BatchedAnswer> {
-        let given = match call.timeout_ms {
-            0 => handler.method.deadline,
-            given => Duration::from_millis(given.into()),
-        };
-        let given = given.min(self.call.deadline.at().saturating_duration_since(self.arrived));
+    /// The calls of each method, in the order of the batch.
+    fn by_handler(&self, calls: Vec<(usize, v1::BatchedCall)>) -> Vec<(usize, Vec<Carried>)> {
+        let timeout_max = self.call.deadline.at().saturating_duration_since(self.arrived);
         let sampling_ratio = self.service.calls.sampling_ratio();
-        let trace = TraceContext::of(Some(&call.traceparent), Some(&call.tracestate), sampling_ratio);
-        let traceparent = trace.news().unwrap_or_default();
-        let carried = Carried {
-            request: call.request,
-            call: Call {
-                caller: self.call.caller.clone(),
-                realm: None,
-                certificate: self.call.certificate.clone(),
-                token: self.call.token.clone(),
-                address: self.call.address,
-                trace,
-                deadline: Deadline::of_caller(given, handler.method.deadline_max),
-            },
-            last_word: deadline::last_word(given),
-        };
-        let answer = AssertUnwindSafe((handler.answer)(self, carried)).catch_unwind();
-        answer.map(move |answer| {
-            let answer = answer.unwrap_or_else(|_| {
-                let why = "the call has crashed; this is a bug in Holdfast, please report it";
-                Err(Problem::new(Reason::Internal, why)
-                    .outcome(OutcomeView::Unknown)
-                    .to_status())
-            });
-            v1::BatchedAnswer {
-                traceparent,
-                ..to_message(index, answer)
+        let (count, mut methods) = (calls.len(), Vec::<(usize, Vec<Carried>)>::new());
+        for (index, (handler, call)) in calls.into_iter().enumerate() {
+            let timeout = match call.timeout_ms {
+                0 => HANDLERS[handler].method.deadline,
+                given => Duration::from_millis(given.into()),
+            };
+            let trace = TraceContext::of(Some(&call.traceparent), Some(&call.tracestate), sampling_ratio);
+            if let Some(traceparent) = trace.news() {
+                self.outbox.tell_trace(index, traceparent);
             }
-        })
+            let at = methods
+                .iter()
+                .position(|(other, _)| *other == handler)
+                .unwrap_or_else(|| {
+                    methods.push((handler, Vec::with_capacity(count - index)));
+                    methods.len() - 1
+                });
+            methods[at].1.push(Carried {
+                index,
+                request: call.request,
+                trace,
+                timeout: timeout.min(timeout_max),
+            });
+        }
+        methods
+    }
+
+    /// The request of a call. If it cannot be decoded, the call is answered.
+    fn decode<M: prost::Name + Default>(&self, index: usize, request: Bytes) -> Option<M> {
+        let refuse = |status| {
+            self.outbox
+                .fail(index, &Problem::from_transport(&status).to_status())
+        };
+        decode_request(request).map_err(refuse).ok()
+    }
+
+    /// The context of a call whose caller waits for `timeout`.
+    fn call(&self, method: &Method, trace: TraceContext, timeout: Duration) -> Call {
+        Call {
+            caller: self.call.caller.clone(),
+            realm: None,
+            certificate: self.call.certificate.clone(),
+            token: self.call.token.clone(),
+            address: self.call.address,
+            trace,
+            deadline: Deadline::of_caller(timeout, method.deadline_max),
+        }
     }
 
     /// Gives a call to the handler of its method.
@@ -263,69 +284,56 @@ impl Batch {
         &self,
         carried: Carried,
         handle: Handle<M, R>,
-    ) -> Answer {
-        let invalid = |status| Problem::from_transport(&status).to_status();
-        let mut message: M = decode_request(carried.request).map_err(invalid)?;
-        let (passed, way) = match message.consistency_mut() {
-            Some(consistency) if !is_stale(consistency.as_ref()) => (
-                self.pass(carried.call.deadline).await,
-                Way::Confirmed(self.arrived),
-            ),
-            _ => (None, Way::Direct),
+    ) {
+        let index = carried.index;
+        let Some(mut message) = self.decode::<M>(index, carried.request) else {
+            return;
         };
+        let call = self.call(M::METHOD, carried.trace, carried.timeout);
+        let (passed, way) = self.pass(needs_barrier(&mut message), call.deadline).await;
         let mut request = Request::new(message);
-        let call = carried.call;
         request.extensions_mut().insert(Batched { call, way });
-        let response = reads::after_barrier(passed, handle(&self.service, request));
-        let response = timeout(carried.last_word.saturating_sub(self.arrived.elapsed()), response).await;
-        let response = response.map_err(|_| Problem::deadline(OutcomeView::Unknown).to_status())??;
-        Ok(response.map(|message| message.encode_to_vec().into()))
+        let work = async {
+            let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
+            let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
+            self.outbox.put(index, answer.map(encoded));
+        };
+        self.guarded(&[index], carried.timeout, pin!(work)).await;
     }
 
-    /// Waits for the barrier, for a read with this deadline.
-    async fn pass(&self, deadline: Deadline) -> Option<Passed> {
+    /// Waits for the barrier if a read with this deadline needs one.
+    async fn pass(&self, is_needed: bool, deadline: Deadline) -> (Option<Passed>, Way) {
+        if !is_needed {
+            return (None, Way::Batched);
+        }
         let late = |_| Some(Err(Failure::no_leader(reads::UNCONFIRMED)));
-        timeout(deadline.left(), self.barrier.clone())
-            .await
-            .unwrap_or_else(late)
+        let passed = timeout(deadline.left(), self.barrier.clone()).await;
+        (passed.unwrap_or_else(late), Way::Confirmed(self.arrived))
+    }
+
+    /// Runs the work of some calls. Fails those without an answer if the work panics, or is still
+    /// running shortly before their callers stop waiting.
+    async fn guarded(
+        &self,
+        calls: &[usize],
+        limit: Duration,
+        work: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
+    ) {
+        let left = deadline::last_word(limit).saturating_sub(self.arrived.elapsed());
+        let problem = match timeout(left, AssertUnwindSafe(work).catch_unwind()).await {
+            Ok(Ok(())) => return,
+            Ok(Err(_)) => crashed().outcome(OutcomeView::Unknown),
+            Err(_) => Problem::deadline(OutcomeView::Unknown),
+        };
+        let status = problem.to_status();
+        calls.iter().for_each(|index| self.outbox.fail(*index, &status));
     }
 }
 
-fn is_stale(consistency: Option<&v1::Consistency>) -> bool {
-    consistency.is_some_and(|consistency| matches!(consistency.mode, Some(v1::consistency::Mode::Stale(_))))
-}
-
-/// The answer if there is room for it, or else a refusal.
-fn within(backlog: &Backlog, memory: &mut Vec<Charge>, answer: v1::BatchedAnswer) -> v1::BatchedAnswer {
-    let bytes = answer.encoded_len();
-    if let Some(room) = backlog.room_for(bytes, bytes <= SMALL_BYTES) {
-        memory.push(room);
-        return answer;
-    }
-    let why = "this node has no memory left for answers that are not read yet; repeat this call alone";
-    let full = Problem::new(Reason::Overloaded, why).outcome(OutcomeView::Unknown);
-    to_message(answer.index, Err(full.to_status()))
-}
-
-fn to_message(index: u32, answer: Answer) -> v1::BatchedAnswer {
-    let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
-    let message = v1::BatchedAnswer {
-        index,
-        staleness_ms: metadata
-            .get(STALENESS)
-            .and_then(|age| age.to_str().ok()?.parse().ok()),
-        ..v1::BatchedAnswer::default()
-    };
-    match answer {
-        Ok(response) => v1::BatchedAnswer {
-            response: response.into_inner(),
-            ..message
-        },
-        Err(status) => v1::BatchedAnswer {
-            code: status.code() as i32,
-            message: status.message().to_owned(),
-            details: Bytes::copy_from_slice(status.details()),
-            ..message
-        },
-    }
+/// Whether a request is a linearizable read.
+fn needs_barrier(message: &mut impl Rpc) -> bool {
+    let mode = message
+        .consistency_mut()
+        .map(|given| given.as_ref().and_then(|given| given.mode));
+    !matches!(mode, None | Some(Some(v1::consistency::Mode::Stale(_))))
 }

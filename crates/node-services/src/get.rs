@@ -12,10 +12,12 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::holds::Sight;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
-use holdfast_storage::reading::TOGETHER;
-use holdfast_storage::schema;
-use holdfast_types::{Account, AccountId, AccountState, Family};
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::reading::{Likely, TOGETHER};
+use holdfast_storage::schema::{self, RowView};
+use holdfast_types::{Account, AccountId, AccountState, Family, Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
+use holdfast_wire::convert::reads::{Freshness, GetAccount};
 use holdfast_wire::convert::{accounts as messages, reads};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -23,33 +25,62 @@ use prost::Message;
 
 use super::account::ANSWER_BYTES;
 use crate::leader_reads::Read;
+use crate::point_reads::{Found, PointRead, Query, Source, Warm};
 
-impl Read for v1::GetAccountRequest {
-    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
-        self.answer_encoded(calls, call).await.map(Encoded::decoded)
+impl PointRead for v1::GetAccountRequest {
+    type Query = GetAccount;
+
+    fn query(&self) -> Result<GetAccount, Rejection> {
+        reads::get_account(self.clone())
+    }
+}
+
+impl Query for GetAccount {
+    type Response = v1::GetAccountResponse;
+    type Rows = Option<Account>;
+    const LIKELY: Likely = Likely::Present;
+
+    fn scope(&self) -> (RealmId, Freshness) {
+        (self.realm.clone(), self.freshness)
     }
 
-    async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
-        let read = reads::get_account(self)?;
-        let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
-            .await?
-            .for_mask(Some(&read.mask));
-        let account = match copied(&fresh, &read.account, &read.mask) {
-            Some(account) => account,
-            None => {
-                let found = fresh.read(|rows| accounts::read_account(rows, &read.account));
-                let account = readable(found.await?).map_err(Problem::not_readable)?;
-                let id = account.id.clone();
-                let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
-                encoded(&fresh, account, &id, &read.mask, sight)
-            }
-        };
-        let rest = v1::GetAccountResponse {
-            account: None,
-            consistency_token: fresh.token(),
-        };
-        let accounts = vec![account];
-        Ok(Encoded { accounts, rest })
+    fn mask(&self) -> Option<&ReadMask> {
+        Some(&self.mask)
+    }
+
+    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
+        Ok(copied(&on.fresh, &self.account, &self.mask).map(|account| found(account, on)))
+    }
+
+    fn read(&self, rows: &RowView, _: Millis) -> Result<Self::Rows, EngineError> {
+        accounts::read_account(rows, &self.account)
+    }
+
+    fn finish(
+        &self,
+        rows: Self::Rows,
+        on: &Source<'_>,
+        warm: Warm<'_>,
+    ) -> Result<Found<Self::Response>, Failure> {
+        let account = readable(rows).map_err(Problem::not_readable)?;
+        let id = account.id.clone();
+        let sight = Sight::of(&on.calls.shard, &on.call.caller, Some(&self.realm));
+        Ok(found(
+            encoded(&on.fresh, account, &id, &self.mask, sight, warm.is_some()),
+            on,
+        ))
+    }
+}
+
+fn found(account: Bytes, on: &Source<'_>) -> Found<v1::GetAccountResponse> {
+    let rest = v1::GetAccountResponse {
+        account: None,
+        consistency_token: on.token.clone(),
+    };
+    let accounts = vec![account];
+    Found {
+        response: Encoded { accounts, rest }.into(),
+        end: None,
     }
 }
 
@@ -106,7 +137,7 @@ async fn each(
         // different case.
         all[at] = readable(found)
             .ok()
-            .map(|account| encoded(fresh, account, &ids[at], mask, sight));
+            .map(|account| encoded(fresh, account, &ids[at], mask, sight, true));
     }
     Ok(all)
 }
@@ -121,13 +152,14 @@ fn copied(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Byte
     Some(account)
 }
 
-/// Encodes an account under the name of `id`, and offers it to the cache.
+/// Encodes an account under the name of `id`, and may offer it to the cache.
 fn encoded(
     fresh: &FreshRows<'_>,
     account: Account,
     id: &AccountId,
     mask: &ReadMask,
     sight: Sight<'_>,
+    may_cache: bool,
 ) -> Bytes {
     let realm = fresh.realm();
     let is_as_stored = account.id == *id;
@@ -141,7 +173,7 @@ fn encoded(
         message.name = messages::account_name(&realm.id, id);
     }
     let encoded = Bytes::from(message.encode_to_vec());
-    if is_reusable {
+    if is_reusable && may_cache {
         let key = schema::account::key(realm, id);
         fresh.view.attach(Family::Account, &key, encoded.clone());
     }

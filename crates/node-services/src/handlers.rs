@@ -1,20 +1,25 @@
-//! The handlers of the methods whose request is [`OnLeader`] or a [`Read`].
+//! The handlers of the methods whose request is [`OnLeader`], a [`Read`] or a [`PointRead`].
 
 use std::sync::Arc;
 
 use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
 use holdfast_node_calls::access::shown::{Oversight, Shows};
+use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::{self, OnLeader};
+use holdfast_node_shard::holds::Sight;
 use holdfast_types::Rejection;
 use tonic::Request;
 
 use super::Service;
-use super::frame::Answer;
+use super::frame::{Answer, Frame};
 use crate::leader_reads::{self, Read};
+use crate::point_reads::{self, PointRead, Ready};
 
-/// Declares handlers in the `impl` of a service: `read get_item(GetItemRequest);`, or
-/// `mutate put_item(PutItemRequest), check;` with the function that checks the request's form.
+/// Declares handlers in the `impl` of a service: `read list_items(ListItemsRequest);`, the same with
+/// `point_read`, or `mutate put_item(PutItemRequest), check;` with the function that checks the request's form.
 ///
 /// They have the signature that `async_trait` gives. They are not `async`, because the compiler
 /// would prove for each one again that the whole node is `Sync`.
@@ -73,15 +78,75 @@ impl Service {
             let _permit = permit;
             let oversight = Oversight::of(&self.calls, &call, message.reach())?;
             let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
-            let mut response = leader_reads::answer(&self.calls, message, &call).await?;
-            // `get` has done this for the accounts that it has encoded.
-            M::limit(&mut response.rest, self.sight(&call));
-            let Some((oversight, message)) = overseen else {
-                return Ok(form(response));
-            };
-            let response = response.decoded();
-            oversight.read(&self.calls, &call, M::METHOD, &message.shown(&response))?;
-            Ok(form(response.into()))
+            let response = leader_reads::answer(&self.calls, message, &call).await?;
+            let overseen = overseen
+                .as_ref()
+                .map(|(oversight, message)| (*oversight, &**message));
+            shown_under::<M>(&self.calls, &call, overseen, response).map(form)
         })
     }
+
+    /// Runs a point read that has come alone, as a batch of one.
+    pub(super) fn point_read<M: PointRead>(&self, request: Request<M>) -> Answer<'_, M::Response> {
+        self.point_read_as(request, Encoded::decoded)
+    }
+
+    /// Like [`Service::point_read`], for a handler that can send encoded accounts.
+    pub(super) fn point_read_as<M: PointRead, T: Send + 'static>(
+        &self,
+        request: Request<M>,
+        form: fn(Encoded<M::Response>) -> T,
+    ) -> Answer<'_, T> {
+        Box::pin(async move {
+            let (metadata, extensions, message) = request.into_parts();
+            let head = Request::from_parts(metadata, extensions, ());
+            let (mut call, way) = self.identify(M::METHOD, head).await?;
+            call.realm = message.realm();
+            let (traces, mut only) = (vec![call.trace.clone()], None);
+            let frame = Frame::begin(&self.calls, M::METHOD, call, way, traces);
+            point_reads::answer_all(frame, &[message], &mut |_, answer| only.replace(answer).is_some()).await;
+            Ok(only
+                .expect("each call gets an answer")?
+                .map(|ready| form(ready.into_response())))
+        })
+    }
+}
+
+/// What the caller of a read may see of its response. Counts and records the accounts in it.
+pub(super) fn shown<M: Shows + Rpc>(
+    calls: &Calls,
+    call: &Call,
+    message: &M,
+    response: Ready<M::Response>,
+) -> Result<Ready<M::Response>, Failure> {
+    let oversight = Oversight::of(calls, call, message.reach())?;
+    if oversight.is_none() && matches!(response, Ready::Bytes(_)) {
+        return Ok(response);
+    }
+    shown_under(
+        calls,
+        call,
+        oversight.zip(Some(message)),
+        response.into_response(),
+    )
+    .map(Ready::from)
+}
+
+fn shown_under<M: Shows + Rpc>(
+    calls: &Calls,
+    call: &Call,
+    overseen: Option<(Oversight, &M)>,
+    mut response: Encoded<M::Response>,
+) -> Result<Encoded<M::Response>, Failure> {
+    // `get` has done this for the accounts that it has encoded.
+    M::limit(
+        &mut response.rest,
+        Sight::of(&calls.shard, &call.caller, call.realm.as_ref()),
+    );
+    let Some((oversight, message)) = overseen else {
+        return Ok(response);
+    };
+    let response = response.decoded();
+    oversight.read(calls, call, M::METHOD, &message.shown(&response))?;
+    Ok(response.into())
 }

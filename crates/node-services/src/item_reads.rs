@@ -1,4 +1,4 @@
-//! GetItem, LookupItem, BatchGetItems and ListItems.
+//! BatchGetItems and ListItems, and what they share with the reads of one item in `item_gets`.
 //!
 //! A get reads two neighbouring rows, the item and its account's inventory, however many items the
 //! account has. A page of a list is a range of keys in one view. It ends after a limited number of
@@ -16,16 +16,14 @@ use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::collections::{self, Use};
 use holdfast_node_shard::reads::ROWS_PER_TURN;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
-use holdfast_node_write::feature_level::require_available;
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::reading::{Likely, TOGETHER};
+use holdfast_storage::reading::TOGETHER;
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::item::{self, KeyRange, Scanned, Scope};
 use holdfast_types::{
-    AccountId, AuditKind, Collection, Feature, FieldViolation, HELD_ITEMS, Inventory, Item, ItemObstacle,
-    Millis, RealmId, Rejection,
+    AccountId, AuditKind, Collection, FieldViolation, HELD_ITEMS, Inventory, Item, Millis, RealmId, Rejection,
 };
-use holdfast_wire::convert::accounts::{account_name, state, to_message};
+use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
@@ -37,26 +35,29 @@ use crate::leader_reads::Read;
 /// A page ends when this much of its call's time is left, so that a slow scan still makes progress.
 const LEFT_MIN: Duration = Duration::from_millis(100);
 
-/// The rows of a get's realm, if the caller may read all its collections. `field` names the key at
-/// a position.
-async fn rows_for<'c>(
-    calls: &'c Calls,
+/// The realm of a get.
+pub(super) fn realm_of(get: &GetItems) -> RealmId {
+    match planted!("read-across-realms") {
+        true => RealmId::default_realm(),
+        false => get.realm.clone(),
+    }
+}
+
+/// Refuses a get unless its caller may read all its collections. `field` names the key at a
+/// position.
+pub(super) fn allow(
+    calls: &Calls,
     call: &Call,
+    fresh: &FreshRows<'_>,
     get: &GetItems,
     field: fn(usize) -> String,
-) -> Result<FreshRows<'c>, Failure> {
-    let realm = if planted!("read-across-realms") {
-        &RealmId::default_realm()
-    } else {
-        &get.realm
-    };
-    let fresh = fresh_rows(&calls.shard, realm, &get.freshness, call.deadline).await?;
+) -> Result<(), Failure> {
     let mut checked = None;
     for (at, key) in get.keys.iter().enumerate() {
         let collection = &key.place.collection;
         let is_dash = key.account.is_realm();
         if checked.replace((collection, is_dash)) != Some((collection, is_dash)) {
-            let rules = declared(&fresh, collection, !is_dash, || field(at))?;
+            let rules = declared(fresh, collection, !is_dash, || field(at))?;
             collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
             if is_dash && !rules.unique_keys && rules.of_realm.is_none() {
                 let why = format!(
@@ -66,15 +67,15 @@ async fn rows_for<'c>(
             }
         }
     }
-    Ok(fresh)
+    Ok(())
 }
 
-fn invalid(field: impl Into<String>, why: impl Into<String>) -> Rejection {
+pub(super) fn invalid(field: impl Into<String>, why: impl Into<String>) -> Rejection {
     Rejection::Invalid(vec![FieldViolation::new(field.into(), why.into())])
 }
 
 /// The rules of the collection that a request names. `in_account`: it also names an account.
-fn declared<'f>(
+pub(super) fn declared<'f>(
     fresh: &'f FreshRows<'_>,
     collection: &str,
     in_account: bool,
@@ -91,7 +92,7 @@ fn declared<'f>(
 }
 
 /// Reads an item. In a collection with unique keys, `-` stands for the account that has the key.
-fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
+pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
     let rules = || rows.realm().config.collections.get(&key.place.collection);
     if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
         return accounts::find_item(rows, rows.realm(), key, clock);
@@ -106,7 +107,7 @@ fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Ite
 }
 
 /// What an account has, or why its items cannot be read.
-fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
+pub(super) fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     match found {
         Found::In(account, value) => Ok((account, value)),
         Found::Refused(refusal) => Err(Problem::without_items(&refusal)),
@@ -114,91 +115,12 @@ fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     }
 }
 
-impl Read for v1::GetItemRequest {
-    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
-        let get = messages::get_item(self)?;
-        let key = &get.keys[0];
-        let (fresh, account, item) = loop {
-            let fresh = rows_for(calls, call, &get, |_| "name".to_owned()).await?;
-            let clock = fresh.expiry_clock()?;
-            let (account, item) = readable(fresh.read(|rows| find(rows, key, clock)).await?)?;
-            if fresh
-                .may_serve(item.as_ref().and_then(|item| item.expire_time))
-                .await?
-            {
-                break (fresh, account, item);
-            }
-        };
-        let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
-        Ok(v1::GetItemResponse {
-            item: Some(messages::to_message(
-                messages::item_name(&get.realm, &account, &key.place),
-                item,
-            )),
-            consistency_token: fresh.token(),
-        })
-    }
-}
-
-impl Read for v1::LookupItemRequest {
-    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
-        let lookup = messages::lookup_item(self)?;
-        let (place, name) = (&lookup.place, &lookup.place.collection);
-        let mask = lookup.mask.as_ref();
-        if mask.is_some() {
-            // A node of the release before would leave the account out.
-            Box::pin(require_available(&calls.shard, Feature::Sessions, call.deadline)).await?;
-        }
-        loop {
-            let fresh = fresh_rows(&calls.shard, &lookup.realm, &lookup.freshness, call.deadline).await?;
-            let fresh = fresh.for_mask(mask);
-            let rules = declared(&fresh, name, false, || "collection".to_owned())?;
-            collections::require(&calls.shard, &call.caller, fresh.realm(), name, Use::Read)?;
-            if rules.of_realm.is_some() {
-                let why =
-                    format!("\"{name}\" belongs to the realm, so get its items with `-` as the account");
-                return Err(invalid("collection", why).into());
-            }
-            if !rules.unique_keys {
-                let why = format!("\"{name}\" has no unique keys, so only their accounts lead to its items");
-                return Err(invalid("collection", why).into());
-            }
-            let clock = fresh.expiry_clock()?;
-            let found = fresh.read_expecting(Likely::Absent, |rows| {
-                let keyed = accounts::look_up_item(rows, rows.realm(), place, clock)?;
-                Ok(match (&keyed, mask) {
-                    (Keyed::Item(id, ..), Some(_)) => (rows.account(id)?.map(Box::new), keyed),
-                    _ => (None, keyed),
-                })
-            });
-            let (fields, keyed) = found.await?;
-            let (account, account_state, item) = match keyed {
-                Keyed::Item(account, account_state, item) => (account, account_state, item),
-                Keyed::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
-                Keyed::Moving => return Err(Rejection::ItemsMoving.into()),
-            };
-            if fresh.may_serve(item.expire_time).await? {
-                let name = messages::item_name(&lookup.realm, &account, place);
-                return Ok(v1::LookupItemResponse {
-                    item: Some(messages::to_message(name, item)),
-                    account_id: account.to_string(),
-                    account_state: state(account_state).into(),
-                    account: mask
-                        .zip(fields)
-                        .map(|(mask, row)| mask.apply(to_message(&lookup.realm, row.value))),
-                    is_session: rules.sessions,
-                    consistency_token: fresh.token(),
-                });
-            }
-        }
-    }
-}
-
 impl Read for v1::BatchGetItemsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let get = messages::batch_get_items(&self)?;
         loop {
-            let fresh = rows_for(calls, call, &get, |at| format!("names[{at}]")).await?;
+            let fresh = fresh_rows(&calls.shard, &realm_of(&get), &get.freshness, call.deadline).await?;
+            allow(calls, call, &fresh, &get, |at| format!("names[{at}]"))?;
             let (answer, end) = batch(&fresh, &get, &self.names).await?;
             if fresh.may_serve(end).await? {
                 return Ok(answer);

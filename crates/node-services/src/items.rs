@@ -1,4 +1,5 @@
-//! ItemService, and its changes. Each is a transaction. `item_reads` has the reads.
+//! ItemService, and its changes. Each is a transaction. `item_gets` and `item_reads` have
+//! the reads.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ use super::handlers::handlers;
 
 impl ItemService for Service {
     handlers! {
-        read get_item(GetItemRequest);
-        read lookup_item(LookupItemRequest);
+        point_read get_item(GetItemRequest);
+        point_read lookup_item(LookupItemRequest);
         read batch_get_items(BatchGetItemsRequest);
         read list_items(ListItemsRequest);
         mutate put_item(PutItemRequest), transactions::put_item;

@@ -46,6 +46,16 @@ pub(crate) trait Read: Forwardable {
     }
 }
 
+/// The result of `wait`. `None`: it has waited for this node to catch up for longer than usual.
+pub(crate) async fn unless_lagging<T>(shard: &Shard, wait: impl Future<Output = T>) -> Option<T> {
+    let catch_up = CatchUp::default();
+    tokio::select! {
+        biased;
+        result = catch_up.observe(wait) => Some(result),
+        () = catch_up.takes(PATIENCE), if !shard.leadership().is_me => None,
+    }
+}
+
 /// Answers a read here, or has the leader answer it if this node lags.
 pub(crate) async fn answer<M: Read>(
     calls: &Calls,
@@ -56,13 +66,15 @@ pub(crate) async fn answer<M: Read>(
         return read.answer_encoded(calls, call).await;
     }
     // Boxed. Otherwise the leader would copy this large future with every read.
-    Box::pin(answer_or_ask(calls, read, call)).await
+    Box::pin(answer_after(calls, read, call, PATIENCE)).await
 }
 
-async fn answer_or_ask<M: Read>(
+/// Answers a read here. Also asks the leader once it has waited for this node for `patience`.
+pub(crate) async fn answer_after<M: Read>(
     calls: &Calls,
     read: M,
     call: &Call,
+    patience: Duration,
 ) -> Result<Encoded<M::Response>, Failure> {
     let question = read.clone();
     let (mut exchange, mut own) = (Exchange::of(&question), None);
@@ -71,7 +83,7 @@ async fn answer_or_ask<M: Read>(
             read.answer_encoded(calls, call)
                 .map_ok(|answer| own = Some(answer))
         );
-        first_answer(&calls.shard, here, &mut exchange, call).await?;
+        first_answer(&calls.shard, here, &mut exchange, call, patience).await?;
     }
     let answer = own.or(exchange.response.map(Encoded::from));
     Ok(answer.expect("a read succeeds only with an answer"))
@@ -83,13 +95,14 @@ async fn first_answer(
     here: Pin<&mut (dyn Future<Output = Result<(), Failure>> + Send + '_)>,
     question: &mut dyn Question,
     call: &Call,
+    patience: Duration,
 ) -> Result<(), Failure> {
     let catch_up = CatchUp::default();
     let mut here = pin!(catch_up.observe(here));
     tokio::select! {
         biased;
         answer = &mut here => return answer,
-        () = catch_up.takes(PATIENCE) => {}
+        () = catch_up.takes(patience) => {}
     }
     tokio::select! {
         biased;

@@ -27,10 +27,16 @@ impl FreshRows<'_> {
         })
     }
 
+    /// An answer with a part that expires at this time or before must wait for the log clock.
+    /// `None`: the read is stale, and so never waits.
+    pub fn overdue(&self) -> Option<Millis> {
+        (!self.is_stale).then(|| self.overdue_until())
+    }
+
     /// Whether an answer may be given whose first part expires at `end`. If not, this has waited
     /// for the log clock, and the caller must read fresh rows: the log may have renewed that part.
     pub async fn may_serve(&self, end: Option<Millis>) -> Result<bool, Failure> {
-        let Some(end) = end.filter(|end| !self.is_stale && *end <= self.overdue_until()) else {
+        let Some(end) = end.filter(|end| Some(*end) <= self.overdue()) else {
             return Ok(true);
         };
         reached!("reads.log-clock-waited-for");

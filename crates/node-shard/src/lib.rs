@@ -2,7 +2,8 @@
 //!
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
 //! `rules` find the two rows that every call needs: its realm, and who may do what. `keys`
-//! opens secrets, `time` tells the time, and `expiry` keeps expired items out of answers.
+//! opens secrets, `time` tells the time, and `expiry` keeps expired items out of answers. `lookups`
+//! caches the checks of sessions.
 //!
 //! Nothing here changes a row; that takes the `Writer` of `holdfast-node-write`.
 #![forbid(unsafe_code)]
@@ -14,6 +15,7 @@ pub mod fence;
 pub mod founding;
 pub mod holds;
 pub(crate) mod keys;
+pub mod lookups;
 pub mod node;
 pub mod purged;
 pub mod reads;
@@ -41,6 +43,7 @@ use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use parking_lot::Mutex;
 
 use self::keys::OpenKeys;
+use self::lookups::Lookups;
 use self::realm_cache::RealmCache;
 use self::rules::AccessCache;
 use crate::node::{Node, turned_away};
@@ -55,6 +58,7 @@ pub struct Shard {
     pub engine: Arc<dyn Engine>,
     pub realms: RealmCache,
     pub access: AccessCache,
+    pub lookups: Lookups,
     pub keys: OpenKeys,
     pub fence: Mutex<fence::Sighting>,
 }
@@ -63,6 +67,7 @@ impl Shard {
     pub fn new(node: Arc<Node>, group: Group, engine: Arc<dyn Engine>) -> Self {
         Shard {
             keys: OpenKeys::new(&node.config),
+            lookups: Lookups::new(node.config.limits.lookup_cache_bytes()),
             node,
             group,
             engine,

@@ -16,7 +16,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::account::Detail;
-use holdfast_types::{Account, Feature, Millis, Realm, RealmId, SessionStamp};
+use holdfast_types::{Account, Feature, Millis, Realm, RealmId, SessionStamp, Stamp};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::status::{OutcomeView, Problem};
@@ -67,15 +67,24 @@ pub async fn fresh_rows<'s>(
     })
 }
 
+fn detail_for(mask: Option<&ReadMask>) -> Detail {
+    match mask.is_some_and(ReadMask::selects_attributes) {
+        true => Detail::Whole,
+        false => Detail::WithoutAttributes,
+    }
+}
+
 impl FreshRows<'_> {
     /// The same rows, for an answer whose accounts have this mask. `None`: it has no accounts.
     /// Their attributes are decoded only if the answer needs them.
     pub fn for_mask(self, mask: Option<&ReadMask>) -> Self {
-        let detail = match mask.is_some_and(ReadMask::selects_attributes) {
-            true => Detail::Whole,
-            false => Detail::WithoutAttributes,
-        };
+        let detail = detail_for(mask);
         FreshRows { detail, ..self }
+    }
+
+    /// The stamp of the realm's row, which changes with its rules.
+    pub(super) fn realm_stamp(&self) -> Stamp {
+        self.realm.stamp
     }
 
     pub fn realm(&self) -> &Realm {
@@ -105,19 +114,17 @@ impl FreshRows<'_> {
         self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
     }
 
+    /// The same for an answer whose accounts have this mask. See [`Self::for_mask`].
+    pub fn rows_for(&self, view: Arc<dyn View>, mask: Option<&ReadMask>) -> RowView {
+        self.shard
+            .rows(view, self.realm.clone())
+            .with_detail(detail_for(mask))
+    }
+
     /// The result of `read`. It may be called more than once, and may find rows missing that exist,
     /// so it must have no effects.
     pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
-        self.read_expecting(Likely::Present, read).await
-    }
-
-    /// Like [`Self::read`]. With [`Likely::Absent`], rows of one family are fetched together.
-    pub async fn read_expecting<T>(
-        &self,
-        likely: Likely,
-        read: impl Fn(&RowView) -> Result<T, EngineError>,
-    ) -> Result<T, Failure> {
-        let mut readings = [Reading::new(likely)];
+        let mut readings = [Reading::for_a_read(Likely::Present)];
         self.complete(&mut readings, |_, rows| read(rows)).await?;
         self.result(&mut readings[0])
     }
@@ -129,7 +136,10 @@ impl FreshRows<'_> {
         items: &[I],
         read: impl Fn(&RowView, &I) -> Result<T, EngineError>,
     ) -> Result<Vec<T>, Failure> {
-        let mut readings: Vec<_> = items.iter().map(|_| Reading::new(Likely::Present)).collect();
+        let mut readings: Vec<_> = items
+            .iter()
+            .map(|_| Reading::for_a_read(Likely::Present))
+            .collect();
         self.complete(&mut readings, |at, rows| read(rows, &items[at]))
             .await?;
         readings.iter_mut().map(|reading| self.result(reading)).collect()
@@ -158,13 +168,26 @@ impl FreshRows<'_> {
         read: impl Fn(usize, &RowView) -> T,
     ) -> Result<(), Failure> {
         let read = |at, view| read(at, &self.rows_in(view));
-        let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
         for (at, reading) in readings.iter_mut().enumerate() {
             reading.compute(&self.view, |rows| read(at, rows));
         }
+        let bytes = |readings: &[Reading<T>]| readings.iter().map(Reading::bytes).sum();
+        self.fetch(readings, bytes(readings), read).await?;
+        self.kept.fetch_add(bytes(readings), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Completes readings that have been computed once. Their missing rows are fetched together.
+    /// `read` computes the reading at a position again. `bytes` count as a draft meanwhile.
+    pub async fn fetch<T>(
+        &self,
+        readings: &mut [Reading<T>],
+        bytes: usize,
+        read: impl Fn(usize, Arc<dyn View>) -> T,
+    ) -> Result<(), Failure> {
         let missing = readings.iter().filter(|reading| reading.has_guesses()).count();
         if missing > 0 {
-            self.count_draft(bytes(readings))?;
+            self.count_draft(bytes)?;
             let completed = async {
                 let _permit = self.shard.node.admission.wait_to_fetch(missing).await;
                 reading::fetch(&*self.view, readings).await?;
@@ -175,7 +198,6 @@ impl FreshRows<'_> {
             let completed = completed.map_err(|_| Problem::deadline(OutcomeView::NotApplied))?;
             completed.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
         }
-        self.kept.fetch_add(bytes(readings), Ordering::Relaxed);
         Ok(())
     }
 

@@ -134,9 +134,7 @@ pub async fn start(
         calls.node.tasks.spawn(work.in_current_span());
         Ok(Box::pin(answers) as Answers)
     };
-    let mut answer = telemetry::observe(&calls, method, &trace, telemetry::Way::Direct, begin).await;
-    telemetry::add_metadata(&calls, method, &trace, &mut answer);
-    answer
+    telemetry::observe(&calls, method, &trace, begin).await
 }
 
 type Step = BoxFuture<'static, Finished>;
@@ -221,7 +219,8 @@ impl<'o> Import<'o> {
         };
         self.call.realm = Some(import::options(self.options.clone())?.realm);
         access::admit(&self.calls.shard, methods::IMPORT_ACCOUNTS.callers, &self.call).await?;
-        self.calls.rates.admit(&self.calls.shard, &self.call, 1)?;
+        let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
+        self.calls.rates.admit(&limits, 1)?;
         self.state = self.store(0, RESERVE).await?;
         self.position = self.state.resume_after_index;
         if self.position > 0 {

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, Right, Versioned, View as _, kind};
+use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, Right, RowKey, Versioned, View as _, kind};
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::budget::give_way;
@@ -170,7 +170,7 @@ impl Evaluator {
     pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<Verdict>]) {
         for (request, reading) in requests.iter().zip(readings) {
             give_way();
-            if !self.read_for_the_realm(request, reading) {
+            if !self.read_for_the_realm(request, reading) && !self.misses_login_rows(request, reading) {
                 reading.compute(&self.applied, |rows| {
                     self.evaluate(request, self.rules(request.realm), rows)
                 });
@@ -200,6 +200,30 @@ impl Evaluator {
             RequestKey::of(request).is_none_or(|record| rows.get::<kind::Request>(&record).is_ok())
                 && places.all(|place| rows.get::<kind::Item>(&ItemKey::new(&owner, place)).is_ok())
         })
+    }
+
+    /// Asks for all rows of a login at once, unless the reading has begun. Returns whether some
+    /// need a file. An evaluation would stop at the first of them, and so take a fetch for each.
+    fn misses_login_rows(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
+        let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
+            return false;
+        };
+        let Ok((realm, _)) = self.rules(request.realm) else {
+            return false;
+        };
+        let id = || request.account.clone();
+        let mut names = vec![RowKey::Account(id()), RowKey::Activity(id())];
+        if login.password.is_some() || login.used.is_some() {
+            names.push(RowKey::Credentials(id()));
+        }
+        if login.session.is_some() {
+            names.push(RowKey::Inventory(id()));
+        }
+        // If a row cannot be read, the evaluation reports that.
+        reading.read(&self.applied, |rows| {
+            let rows = self.shard.rows(rows, realm);
+            names.iter().all(|name| rows.mention(name).is_ok())
+        }) && reading.has_guesses()
     }
 
     fn rows_for(&self, request: &Request, realm: Arc<Versioned<Realm>>, view: Arc<dyn View>) -> RowView {

@@ -90,6 +90,13 @@ impl Writer {
         self.items_written.load(Ordering::Relaxed)
     }
 
+    /// Runs `propose` while the sequencer has no entry in progress. A log entry of its own changes
+    /// the state, so it would make those entries fail.
+    pub async fn between_entries<T>(&self, propose: impl Future<Output = T>) -> T {
+        let _paused = self.queue.pause().await;
+        propose.await
+    }
+
     /// Number of changes that wait for their turn.
     pub fn waiting(&self) -> usize {
         self.latches.waiting() + self.queue.waiting()

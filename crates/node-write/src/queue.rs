@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use holdfast_metrics::handle;
 use holdfast_node_base::metric_definitions::LATCH_WAIT_SECONDS;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::jobs::{Job, Rows};
@@ -41,6 +41,10 @@ impl Waiting {
     }
 }
 
+/// A request for a pause. The sequencer answers once no entry is in progress, and continues when
+/// its answer is dropped.
+pub(crate) type Pause = oneshot::Sender<oneshot::Sender<()>>;
+
 /// An item, and when it was added.
 type Queued = (Waiting, Instant);
 
@@ -48,7 +52,8 @@ type Queued = (Waiting, Instant);
 pub(crate) struct Queue {
     single: mpsc::UnboundedSender<Queued>,
     imports: mpsc::UnboundedSender<Queued>,
-    exit: Mutex<Option<Exit>>,
+    pauses: mpsc::UnboundedSender<Pause>,
+    exit: Mutex<Option<(Exit, mpsc::UnboundedReceiver<Pause>)>>,
     /// Number of changes in the queue.
     length: Arc<AtomicUsize>,
     /// Number of changes that have left the queue, and wait to be proposed.
@@ -60,16 +65,19 @@ impl Queue {
     pub(crate) fn new() -> Self {
         let (single, single_exit) = mpsc::unbounded_channel();
         let (imports, imports_exit) = mpsc::unbounded_channel();
+        let (pauses, pauses_exit) = mpsc::unbounded_channel();
         let length = Arc::<AtomicUsize>::default();
+        let exit = Exit {
+            single: single_exit,
+            imports: imports_exit,
+            length: length.clone(),
+            others_due: 0,
+        };
         Queue {
             single,
             imports,
-            exit: Mutex::new(Some(Exit {
-                single: single_exit,
-                imports: imports_exit,
-                length: length.clone(),
-                others_due: 0,
-            })),
+            pauses,
+            exit: Mutex::new(Some((exit, pauses_exit))),
             length,
             evaluated: AtomicUsize::new(0),
         }
@@ -96,8 +104,17 @@ impl Queue {
         drop(lane.send((waiting, Instant::now())));
     }
 
-    /// The end at which items leave the queue. `None` after the first call.
-    pub(crate) fn exit(&self) -> Option<Exit> {
+    /// Waits until the sequencer pauses. It continues when the result is dropped.
+    pub(crate) async fn pause(&self) -> impl Send + use<> {
+        let (pause, paused) = oneshot::channel();
+        // If the node is stopping, there is nothing to pause.
+        drop(self.pauses.send(pause));
+        paused.await
+    }
+
+    /// The ends at which items and requests for pauses leave the queue. `None` after the first
+    /// call.
+    pub(crate) fn exit(&self) -> Option<(Exit, mpsc::UnboundedReceiver<Pause>)> {
         self.exit.lock().take()
     }
 }
@@ -191,7 +208,7 @@ mod tests {
     #[tokio::test]
     async fn single_changes_overtake_the_items_of_an_import() {
         let queue = Queue::new();
-        let mut exit = queue.exit().unwrap();
+        let mut exit = queue.exit().unwrap().0;
         assert!(queue.exit().is_none());
         let import = Operation::Import {
             mode: ImportMode::Create,

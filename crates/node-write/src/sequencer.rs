@@ -2,7 +2,7 @@
 //! log entry. While this entry is committed, it evaluates the next requests. It proposes them once
 //! the entries in progress are applied, or earlier if there are enough of them: each entry costs
 //! all members a sync, several messages and a write of its own, so many small ones would keep them
-//! busy.
+//! busy. For the same reason, a busy leader holds a small entry for a moment (`pace`).
 //!
 //! ```text
 //! queue ► verdicts, on applied and proposed rows ► one entry ► Raft ► answers
@@ -23,21 +23,23 @@
 //! until the row is fetched, so its requests keep their order. Evaluation uses the thread in short
 //! turns, so that reads need not wait for a whole entry.
 //!
-//! Ticks, expiry, trimming and membership changes do not pass through here. They are rare, and each
-//! of them at most makes the entries after it fail once.
+//! Some commands are log entries of their own, which change the state and so make the entries after
+//! them fail once. The sequencer pauses for the regular ones ([`Writer::between_entries`]). The
+//! others are rare under load.
 //!
 //! Until an upgrade from release 0.1.0 is final, the queue stays empty, and requests take the other
 //! path in [`level1`](super::level1).
 
 mod chain;
 mod entry;
+mod pace;
 mod tally;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use holdfast_consensus::{Committed, EncodedCommand, Leadership, ProposeError};
 use holdfast_machine::Reply;
 use holdfast_markers::{reached, unlucky};
@@ -45,18 +47,22 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::stages::Stage;
 use holdfast_node_shard::Shard;
 use holdfast_storage::command;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep_until};
 
 use self::chain::Chain;
 use self::entry::{Entry, Ready};
 use self::tally::Tally;
-use crate::jobs::{Answer, Job, Rows};
+use crate::jobs::{Answer, Job, Rows, is_bulk};
 use crate::proposal::{ProposalOutcome, proposal_outcome};
-use crate::queue::{Exit, Waiting};
+use crate::queue::{Exit, Pause, Waiting};
 use crate::{Writer, evaluation, proposal};
 
 /// How often to check for a quorum while entries are in progress.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
+
+/// The longest pause. Without a quorum, a command never ends, and requests must be refused.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// An evaluated item, with the answers that it gets if its entry is applied.
 enum Prepared {
@@ -76,26 +82,35 @@ enum Event {
     ChainOver,
     Settled { is_applied: bool },
     Waiting(Option<Waiting>),
+    PauseWanted(Pause),
+    HoldOver,
 }
 
 /// Runs until the node stops.
 pub async fn run(writer: Arc<Writer>) {
-    let Some(mut queue) = writer.queue.exit() else {
+    let Some((mut queue, mut pauses)) = writer.queue.exit() else {
         return;
     };
     let mut leadership = writer.shard.group.leadership();
     let mut chain = Chain::default();
     // The entry under construction, if it has to wait for those in progress.
     let mut next: Option<Entry<'_>> = None;
+    let mut wanted: Option<Pause> = None;
     loop {
         let (term, length) = (chain.term, chain.outcomes.len());
-        let has_room = next.as_ref().is_none_or(|entry| !entry.is_full());
+        let evaluated = next.as_ref().map_or(0, Entry::evaluations);
+        let has_room = wanted.is_none() && next.as_ref().is_none_or(|entry| !entry.is_full());
+        // If the hold has ended since the last turn, the entry must not wait for another event.
+        let held = next.as_ref().filter(|_| length == 0);
+        let held = held.map(|entry| chain.held_until(entry).unwrap_or_else(Instant::now));
         let event = tokio::select! {
             biased;
             () = over(&mut leadership, term), if length > 0 => Event::ChainOver,
-            is_applied = chain.next_outcome(), if length > 0 => Event::Settled { is_applied },
+            is_applied = chain.next_outcome(evaluated), if length > 0 => Event::Settled { is_applied },
+            Some(pause) = pauses.recv(), if wanted.is_none() => Event::PauseWanted(pause),
             waiting = queue.next(), if has_room => Event::Waiting(waiting),
             () = quorum_lost(&writer.shard), if length > 0 => Event::ChainOver,
+            Some(()) = OptionFuture::from(held.map(sleep_until)) => Event::HoldOver,
         };
         let is_over = match event {
             Event::ChainOver => true,
@@ -105,12 +120,18 @@ pub async fn run(writer: Arc<Writer>) {
                 }
                 !is_applied
             }
+            Event::HoldOver => {
+                reached!("sequencer.entry-was-held");
+                false
+            }
+            Event::PauseWanted(pause) => {
+                wanted = Some(pause);
+                false
+            }
             Event::Waiting(None) => return,
             Event::Waiting(Some(first)) => {
                 // So that ticks give way while this entry is built.
-                writer
-                    .queue
-                    .note_evaluated(next.as_ref().map_or(0, Entry::evaluations) + 1);
+                writer.queue.note_evaluated(evaluated + 1);
                 // Lets others add to the queue first.
                 tokio::task::yield_now().await;
                 next = extended(&writer, &mut chain, next.take(), first, &mut queue).await;
@@ -130,7 +151,19 @@ pub async fn run(writer: Arc<Writer>) {
         writer
             .queue
             .note_evaluated(next.as_ref().map_or(0, Entry::evaluations));
+        if let Some(wanted) = wanted.take_if(|_| next.is_none() && chain.outcomes.is_empty()) {
+            pause(wanted).await;
+        }
     }
+}
+
+/// Waits while another task has a log entry of its own.
+async fn pause(wanted: Pause) {
+    reached!("sequencer.paused");
+    let (guard, resumed) = oneshot::channel();
+    // If that task has left, the guard is dropped at once.
+    drop(wanted.send(guard));
+    drop(tokio::time::timeout(PAUSE_MAX, resumed).await);
 }
 
 /// Waits until the term is over.
@@ -230,7 +263,12 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
         let encoded = EncodedCommand(command::encode(&command));
         writer.shard.group.propose_in_order(encoded, term).await
     };
-    let settle = chain.add(term, tip, written);
+    let settle = chain.add(
+        term,
+        tip,
+        written,
+        prepared.iter().filter(|one| one.is_call()).count(),
+    );
     tokio::spawn(answer(writer.clone(), prepared, tally, outcome, settle));
 }
 
@@ -344,6 +382,11 @@ impl Prepared {
 
     fn is_job(&self) -> bool {
         matches!(self, Prepared::Job { .. })
+    }
+
+    /// Whether a client waits for it.
+    fn is_call(&self) -> bool {
+        matches!(self, Prepared::Job { job, .. } if !is_bulk(&job.requests))
     }
 
     /// Whether these are the answers to requests that change nothing.

@@ -28,6 +28,7 @@ mod items;
 mod lifecycle;
 mod open_files;
 mod operations;
+mod point_reads;
 mod privacy;
 mod progress;
 mod realms;

@@ -9,8 +9,10 @@ use holdfast_wire::v1;
 use holdfast_wire::v1::batched_change::Change;
 use holdfast_wire::v1::import_accounts_request::Payload as Asked;
 use holdfast_wire::v1::import_accounts_response::Payload as Answer;
+use serde_json::json;
 use tokio::time::sleep;
 
+use crate::common::json::Api;
 use crate::common::stored::during_an_upgrade;
 use crate::common::time::TestClock;
 use crate::common::{Cluster, create, reason, request_id};
@@ -51,6 +53,37 @@ async fn concurrent_requests_share_log_entries() {
     }
     let entries = cluster.nodes[&leader].group().applied_index() - before;
     assert!(entries < REQUESTS as u64 / 2, "{entries} entries");
+}
+
+/// The expiry of request records is a log entry of its own, and changes the state.
+#[tokio::test(start_paused = true)]
+async fn the_expiry_of_request_records_makes_no_entry_fail() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let cluster = Cluster::started(1).await;
+    let api = Api::of(&cluster, 1);
+    api.set_rule("realms/default", "requestWindow", json!("60s"))
+        .await;
+    api.set_rule("realms/default", "collections", json!({ "notes": {} }))
+        .await;
+    cluster.disks[&1].configure(|faults| faults.sync_delay = Duration::from_millis(100));
+    let (api, began) = (&api, tokio::time::Instant::now());
+    let write = async |writer: usize| {
+        let account = api.account("realms/default", &format!("user{writer}")).await;
+        while began.elapsed() < Duration::from_secs(140) {
+            api.put(&account, "notes/a", 1).await;
+        }
+    };
+    join_all((0..4).map(write)).await;
+    assert!(
+        cluster.nodes[&1].group().state().request_floor.0 > 0,
+        "nothing has expired"
+    );
+    let metrics = recorder.handle().render();
+    assert!(
+        metrics.contains("outcome=\"applied\"") && !metrics.contains("guard_failed"),
+        "{metrics}"
+    );
 }
 
 /// Requests of one log entry see each other: only one of them gets the email address.

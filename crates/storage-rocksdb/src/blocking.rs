@@ -38,6 +38,9 @@ pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
 
 /// The threads that read rows from files. All requests share them: a thread takes the next reads
 /// from a queue, and another one is woken only if there is enough work for it.
+///
+/// Calls that are ready to run queue their reads before any thread is woken, and get their rows
+/// together. So the misses of a batch cost one hand-over, not one for each call.
 pub(crate) struct Readers {
     places: Arc<Semaphore>,
     /// How long recent reads took on average, nanoseconds.
@@ -45,24 +48,52 @@ pub(crate) struct Readers {
     queue: Arc<Mutex<Queue>>,
 }
 
+/// Reads some rows, and returns the function that gives them to their caller.
+type Part = Box<dyn FnOnce() -> Delivery + Send>;
+type Delivery = Box<dyn FnOnce() + Send>;
+
 #[derive(Default)]
 struct Queue {
     /// Each part with its number of reads.
-    parts: VecDeque<(Box<dyn FnOnce() + Send>, usize)>,
+    parts: VecDeque<(Part, usize)>,
     /// The reads that wait or are in progress.
     unfinished: usize,
     threads: usize,
+    /// Here, so that others deliver them if the next read of their thread waits for the disk.
+    finished: Vec<Delivery>,
+}
+
+fn deliver(queue: &mut MutexGuard<'_, Queue>) {
+    let finished = std::mem::take(&mut queue.finished);
+    if !finished.is_empty() {
+        MutexGuard::unlocked(queue, || finished.into_iter().for_each(|give| give()));
+    }
 }
 
 /// Reads until the queue is empty.
 fn read_parts(queue: &Mutex<Queue>) {
     let mut queue = queue.lock();
+    let mut since = Instant::now();
     while let Some((part, reads)) = queue.parts.pop_front() {
         // After a panic, the caller gets no result.
-        MutexGuard::unlocked(&mut queue, || drop(catch_unwind(AssertUnwindSafe(part))));
+        let delivery = MutexGuard::unlocked(&mut queue, || catch_unwind(AssertUnwindSafe(part)));
+        queue.finished.extend(delivery);
         queue.unfinished -= reads;
+        if queue.parts.is_empty() || since.elapsed() >= THREAD_WORTH {
+            deliver(&mut queue);
+            since = Instant::now();
+        }
     }
     queue.threads -= 1;
+}
+
+/// Wakes readers when it is dropped, so that no part stays in the queue if its caller leaves.
+struct Wake<'r>(&'r Readers);
+
+impl Drop for Wake<'_> {
+    fn drop(&mut self) {
+        self.0.wake();
+    }
 }
 
 impl Readers {
@@ -74,15 +105,21 @@ impl Readers {
         }
     }
 
-    fn push(&self, reads: usize, part: Box<dyn FnOnce() + Send>) {
+    /// Starts as many threads as the queue is worth.
+    fn wake(&self) {
+        // Without a runtime, all callers are being dropped.
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
         let mut queue = self.queue.lock();
-        queue.parts.push_back((part, reads));
-        queue.unfinished += reads;
-        if queue.threads < queue.unfinished.div_ceil(self.reads_per_thread()) {
-            queue.threads += 1;
-            drop(queue);
+        deliver(&mut queue);
+        let wanted = queue.unfinished.div_ceil(self.reads_per_thread());
+        let more = wanted.saturating_sub(queue.threads).min(queue.parts.len());
+        queue.threads += more;
+        drop(queue);
+        for _ in 0..more {
             let queue = self.queue.clone();
-            tokio::task::spawn_blocking(move || read_parts(&queue));
+            runtime.spawn_blocking(move || read_parts(&queue));
         }
     }
 
@@ -97,27 +134,36 @@ impl Readers {
         I: Clone + Send + 'static,
         T: Send + 'static,
     {
-        let mut threads = Vec::new();
+        let (wake, mut threads) = (Wake(self), Vec::new());
         for part in items.chunks(self.reads_per_thread()) {
-            let place = self.places.clone().acquire_owned().await.ok()?;
+            let place = match self.places.clone().try_acquire_owned() {
+                Ok(place) => place,
+                Err(_) => {
+                    self.wake();
+                    self.places.clone().acquire_owned().await.ok()?
+                }
+            };
             let (part, read, average) = (part.to_vec(), read.clone(), self.read_nanos.clone());
             let (sender, results) = oneshot::channel();
             threads.push(results);
-            self.push(
-                part.len(),
-                Box::new(move || {
-                    let began = Instant::now();
-                    let results: Vec<T> = part.iter().map(read).collect();
-                    let each = nanos(began.elapsed()) / part.len() as u64;
-                    average.update(Ordering::Relaxed, Ordering::Relaxed, |old| {
-                        old - old / 8 + each / 8
-                    });
-                    drop(place);
-                    // The caller may have left.
-                    drop(sender.send(results));
-                }),
-            );
+            let reads = part.len();
+            let part: Part = Box::new(move || {
+                let began = Instant::now();
+                let results: Vec<T> = part.iter().map(read).collect();
+                let each = nanos(began.elapsed()) / reads as u64;
+                average.update(Ordering::Relaxed, Ordering::Relaxed, |old| {
+                    old - old / 8 + each / 8
+                });
+                drop(place);
+                // The caller may have left.
+                Box::new(move || drop(sender.send(results)))
+            });
+            let mut queue = self.queue.lock();
+            queue.parts.push_back((part, reads));
+            queue.unfinished += reads;
         }
+        tokio::task::yield_now().await;
+        drop(wake);
         let mut results = Vec::with_capacity(items.len());
         for thread in threads {
             results.extend(thread.await.ok()?);
@@ -138,6 +184,7 @@ fn nanos(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use std::sync::{Barrier, mpsc};
+    use std::task::Poll;
 
     use super::*;
 
@@ -169,12 +216,33 @@ mod tests {
     async fn quick_reads_of_several_requests_share_a_thread() {
         let readers = Readers::new();
         readers.read_nanos.store(1_000, Ordering::Relaxed);
-        let gate = Arc::new(Barrier::new(2));
-        let held = gate.clone();
-        let first = readers.read_all(&[()], move |()| (held.wait(), std::thread::current().id()).1);
-        let second = readers.read_all(&[()], |()| std::thread::current().id());
-        let (first, second, _) = tokio::join!(first, second, async { gate.wait() });
+        let thread = |_: &()| std::thread::current().id();
+        let (first, second) = tokio::join!(readers.read_all(&[()], thread), readers.read_all(&[()], thread));
         assert_eq!(first.unwrap(), second.unwrap());
+    }
+
+    #[tokio::test]
+    async fn the_reads_of_a_caller_that_leaves_do_not_stay_in_the_queue() {
+        let (readers, (sender, done)) = (Readers::new(), mpsc::channel());
+        let mut reading = Box::pin(readers.read_all(&[()], move |()| sender.send("read")));
+        let polled = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context))).await;
+        assert!(polled.is_pending());
+        assert_eq!(
+            readers.queue.lock().threads,
+            0,
+            "others may still add their reads"
+        );
+        drop(reading);
+        assert_eq!(done.recv_timeout(Duration::from_secs(20)), Ok("read"));
+    }
+
+    #[tokio::test]
+    async fn a_caller_may_have_more_reads_than_there_are_places() {
+        let items: Vec<usize> = (0..2 * READS_MAX).collect();
+        assert_eq!(
+            Readers::new().read_all(&items, |item| *item).await.unwrap(),
+            items
+        );
     }
 
     #[tokio::test]

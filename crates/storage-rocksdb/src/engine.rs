@@ -8,12 +8,10 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_metrics::handle;
-use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View};
+use holdfast_storage::engine::{Batch, Checked, Engine, EngineError, Seq, Stall, Usage, View, Written};
 use holdfast_storage::kept::KeptViews;
 use holdfast_storage::rewriting::Rewriting;
 use holdfast_storage::staging::{Staging, StagingLimits};
@@ -31,14 +29,13 @@ use crate::file_system::disk_at;
 use crate::housekeeping::{self, Housekeeping};
 use crate::kept::Kept;
 use crate::layout::Layout;
-use crate::metric_definitions::ENGINE_WRITE_SECONDS;
 use crate::rewriting::Steps;
 use crate::sync_mark::SyncMark;
 use crate::syncer::Syncer;
 use crate::tuning::{Tuning, unknown_families};
 use crate::view::RocksView;
 use crate::wal_gap;
-use crate::write::write_through;
+use crate::write::write;
 use crate::{bulk_operations, scrub, staged_tables, usage};
 
 /// How to open an engine.
@@ -246,22 +243,15 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
 #[async_trait]
 impl Engine for RocksEngine {
     fn write(&self, batch: Batch) -> Result<Seq, EngineError> {
-        let core = &self.core;
-        core.failure_state.check()?;
-        let started = Instant::now();
-        if !batch.is_empty() {
-            let _among_writers = core.writers.read();
-            write_through(core, &batch)?;
-        }
-        // This number is at or above that of the batch. If another writer came in between, the
-        // caller waits for a slightly later sync.
-        let sequence = core.db.latest_sequence_number();
-        handle!(histogram ENGINE_WRITE_SECONDS).record(started.elapsed());
-        Ok(Seq(sequence))
+        write(&self.core, &batch)
     }
 
     async fn sync(&self) -> Result<Seq, EngineError> {
-        self.syncer.sync(&self.core).await
+        self.syncer.sync(&self.core, None).await
+    }
+
+    async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
+        self.syncer.sync(&self.core, Some((batch, written))).await
     }
 
     async fn flush(&self) -> Result<Seq, EngineError> {

@@ -10,7 +10,7 @@ use rocksdb::Cache;
 
 /// A smaller cache would lose filters and indexes even of a small store, and each read would then
 /// take several from the disk.
-const CACHE_BYTES_MIN: usize = 64 << 20;
+const CACHE_BYTES_MIN: usize = 48 << 20;
 
 /// The size of a block cache.
 pub(crate) struct CacheSize {
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_small_cache_and_one_without_a_limit_keep_their_size() {
-        assert_eq!(settled_mib(&mut half_of(100), 500), 50);
+        assert_eq!(settled_mib(&mut half_of(90), 500), 45);
         assert_eq!(settled_mib(&mut CacheSize::new(256 << 20), 5_000), 256);
     }
 

@@ -3,6 +3,9 @@
 //! Callers that arrive during a sync wait for the next one, which serves all of them. It covers
 //! their writes, because those had returned before the callers asked. The mark is raised before any
 //! caller is answered, so it covers everything acknowledged.
+//!
+//! A caller may bring a batch, which the thread writes before the sync. Raft's log does: a write in
+//! its own task would cost another hand-over, because even a write can wait for the disk.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -10,16 +13,20 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use holdfast_metrics::handle;
-use holdfast_storage::engine::{EngineError, Seq};
+use holdfast_storage::engine::{Batch, EngineError, Seq, Written};
 use tokio::sync::oneshot;
 
 use crate::database::Core;
 use crate::metric_definitions::ENGINE_SYNC_SECONDS;
+use crate::write::write;
 
 /// The minimum time between two syncs of the mark's file.
 const MARK_SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
-type Waiter = oneshot::Sender<Result<Seq, EngineError>>;
+struct Waiter {
+    write: Option<(Batch, Written)>,
+    answer: oneshot::Sender<Result<Seq, EngineError>>,
+}
 
 /// The threads that sync the log and the mark. Dropping this value waits for the sync in progress
 /// and for a last sync of the mark.
@@ -56,10 +63,18 @@ impl Syncer {
         })
     }
 
-    /// Makes everything written before the call durable.
-    pub(crate) async fn sync(&self, core: &Core) -> Result<Seq, EngineError> {
+    /// Makes everything written before the call durable, and `write` too.
+    pub(crate) async fn sync(
+        &self,
+        core: &Core,
+        write: Option<(Batch, Written)>,
+    ) -> Result<Seq, EngineError> {
         core.failure_state.check()?;
-        let (waiter, answer) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
+        let waiter = Waiter {
+            write,
+            answer: sender,
+        };
         let sent = self
             .waiters
             .as_ref()
@@ -113,7 +128,11 @@ fn sync_log(
     while let Ok(first) = queue.recv() {
         let mut waiters = vec![first];
         waiters.extend(queue.try_iter());
-        let result = sync_once(core, fail_next);
+        // A failed write stops the engine, so it fails all waiters, as a failed sync does.
+        let mut writes = waiters.iter_mut().filter_map(|waiter| waiter.write.take());
+        let result = writes
+            .try_for_each(|(batch, written)| write(core, &batch).map(|_| written()))
+            .and_then(|()| sync_once(core, fail_next));
         if result.is_ok() {
             // If the channel is full, a nudge is already waiting. If it is closed, the other thread
             // has stopped the engine.
@@ -121,7 +140,7 @@ fn sync_log(
         }
         for waiter in waiters {
             // The caller may have been cancelled, so a failure to send is ignored.
-            let _ = waiter.send(result.clone());
+            let _ = waiter.answer.send(result.clone());
         }
     }
 }

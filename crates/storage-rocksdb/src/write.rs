@@ -1,16 +1,33 @@
 //! Writes batches to RocksDB.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use holdfast_storage::engine::{Batch, EngineError, Op, Stall};
+use holdfast_metrics::handle;
+use holdfast_storage::engine::{Batch, EngineError, Op, Seq, Stall};
 use rocksdb::{ErrorKind, WriteBatch, WriteOptions};
 
 use crate::blocking::beside_other_tasks;
 use crate::database::Core;
+use crate::metric_definitions::ENGINE_WRITE_SECONDS;
 use crate::usage;
 
 /// How often a stopped writer checks whether it may continue.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Carries out [`Engine::write`](holdfast_storage::engine::Engine::write).
+pub(crate) fn write(core: &Core, batch: &Batch) -> Result<Seq, EngineError> {
+    core.failure_state.check()?;
+    let started = Instant::now();
+    if !batch.is_empty() {
+        let _among_writers = core.writers.read();
+        write_through(core, batch)?;
+    }
+    // This number is at or above that of the batch. If another writer came in between, the caller
+    // waits for a slightly later sync.
+    let sequence = core.db.latest_sequence_number();
+    handle!(histogram ENGINE_WRITE_SECONDS).record(started.elapsed());
+    Ok(Seq(sequence))
+}
 
 /// Writes a batch, while the thread's other tasks run on another thread. RocksDB may delay or block
 /// writers, and even a write to the page cache can wait for a stalled disk.

@@ -10,6 +10,7 @@ use std::ops::Bound;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_markers::crash_point;
 use holdfast_types::{Family, RowKind};
 
 use crate::kept::KeptViews;
@@ -166,6 +167,9 @@ impl Batch {
     }
 }
 
+/// Learns that a batch is visible, although it is not durable yet. It must not block.
+pub type Written = Box<dyn FnOnce() + Send>;
+
 /// A row, as returned by a scan.
 pub type Row = (Bytes, Bytes);
 
@@ -236,6 +240,16 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// A failure is final: every later call fails with [`EngineError::Stopped`].
     async fn sync(&self) -> Result<Seq, EngineError>;
 
+    /// [Writes](Engine::write) a batch, calls `written`, and [syncs](Engine::sync). An engine with a
+    /// thread for syncs does all three there, which saves a hand-over. Other writes and reads do
+    /// not wait for that thread. If the write fails, `written` is not called.
+    async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
+        self.write(batch)?;
+        written();
+        crash_point!("log.written-not-synced").await;
+        self.sync().await
+    }
+
     /// Writes memory tables to files, so that the write-ahead log before them can be deleted. The
     /// data is durable when this returns.
     async fn flush(&self) -> Result<Seq, EngineError>;
@@ -305,6 +319,16 @@ pub enum AtOnce {
     NeedsFile,
 }
 
+/// Some rows of a view, in a form that tells cheaply whether any of them was written since. Only
+/// views of the same store can read it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Footprint {
+    /// The newest write that the view included.
+    pub generation: u64,
+    /// Where the store notes the writes of each row.
+    pub marks: Vec<(Family, u32)>,
+}
+
 /// A frozen view of the store.
 #[async_trait]
 pub trait View: Send + Sync {
@@ -334,6 +358,16 @@ pub trait View: Send + Sync {
     /// says nothing. This costs less than a read.
     fn version(&self, _family: Family, _key: &[u8]) -> Option<u64> {
         None
+    }
+
+    /// The footprint of these rows. `None`: this view cannot tell when rows are written.
+    fn footprint(&self, _rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
+        None
+    }
+
+    /// Whether these rows certainly have the values here that they had in the footprint's view.
+    fn is_unchanged(&self, _rows: &Footprint) -> bool {
+        false
     }
 
     /// What was [attached](Self::attach) to a row as this view has it, if memory still has that.

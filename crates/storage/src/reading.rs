@@ -16,10 +16,13 @@ use holdfast_markers::reached;
 use holdfast_types::Family;
 use parking_lot::Mutex;
 
-use crate::engine::{AtOnce, Direction, EngineError, Row, View};
+use crate::engine::{AtOnce, Direction, EngineError, Footprint, Row, View};
 
 /// Number of readings whose rows are fetched together. Each row may have a MiB.
 pub const TOGETHER: usize = 32;
+
+/// Most computations read no more rows than this.
+const USUAL_ROWS: usize = 8;
 
 /// What to expect of a row that needs a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +37,10 @@ pub enum Likely {
 /// A computation from rows: its result, if it has one, and the rows that it has read.
 pub struct Reading<T> {
     likely: Likely,
+    /// See [`Reading::for_a_read`].
+    is_read: bool,
+    /// Whether it has needed a file.
+    is_cold: bool,
     /// In the order of families and keys.
     rows: Vec<Read>,
     result: Option<T>,
@@ -50,10 +57,12 @@ struct Read {
 
 impl Read {
     /// Takes the value that `view` has. Returns whether it is the same as before.
-    fn learn(&mut self, view: &dyn View, value: Option<Bytes>) -> bool {
+    fn learn(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
         let is_same = self.value == value;
         self.value = value;
-        self.version = view.version(self.family, &self.key);
+        self.version = needs_version
+            .then(|| view.version(self.family, &self.key))
+            .flatten();
         self.is_guess = false;
         is_same
     }
@@ -64,8 +73,20 @@ impl<T> Reading<T> {
     pub fn new(likely: Likely) -> Self {
         Reading {
             likely,
+            is_read: false,
+            is_cold: false,
             rows: Vec::new(),
             result: None,
+        }
+    }
+
+    /// The same for a read. It stays on one view, so it needs no versions of its rows. And once it
+    /// has needed a file, its further rows probably do, too: unlike a write, it hardly looks for
+    /// absent ones.
+    pub fn for_a_read(likely: Likely) -> Self {
+        Reading {
+            is_read: true,
+            ..Reading::new(likely)
         }
     }
 
@@ -84,13 +105,19 @@ impl<T> Reading<T> {
 
     /// Remembers the rows that `read` asks for, so that a later computation finds them.
     pub fn read<R>(&mut self, view: &Arc<dyn View>, read: impl FnOnce(Arc<dyn View>) -> R) -> R {
+        if self.rows.is_empty() {
+            self.rows.reserve(USUAL_ROWS);
+        }
         let guessing = Arc::new(Guessing {
             view: view.clone(),
             likely: self.likely,
+            is_read: self.is_read,
+            expects_files: self.is_read && self.is_cold,
             rows: Mutex::new(std::mem::take(&mut self.rows)),
         });
         let result = read(guessing.clone());
         self.rows = std::mem::take(&mut *guessing.rows.lock());
+        self.is_cold |= self.has_guesses();
         result
     }
 
@@ -103,7 +130,7 @@ impl<T> Reading<T> {
             }
             match view.get_at_once(read.family, &read.key)? {
                 AtOnce::Known(value) => {
-                    if !read.learn(view, value) {
+                    if !read.learn(view, value, true) {
                         reached!("reading.row-has-changed");
                         self.result = None;
                     }
@@ -115,6 +142,21 @@ impl<T> Reading<T> {
             }
         }
         Ok(())
+    }
+
+    /// The footprint of the rows that it has read from `view`. It covers no scans.
+    pub fn footprint(&self, view: &dyn View) -> Option<Footprint> {
+        view.footprint(&mut self.rows.iter().map(|read| (read.family, &read.key[..])))
+    }
+
+    /// Whether it has needed a file.
+    pub fn is_cold(&self) -> bool {
+        self.is_cold
+    }
+
+    /// Whether it has read no row yet.
+    pub fn is_new(&self) -> bool {
+        self.rows.is_empty()
     }
 
     /// Whether some rows must be [fetched](fetch).
@@ -135,7 +177,7 @@ impl<T> Reading<T> {
 
     /// Drops the result and the rows.
     pub fn clear(&mut self) {
-        *self = Reading::new(self.likely);
+        (self.rows, self.result) = (Vec::new(), None);
     }
 
     /// The size of the rows, bytes.
@@ -158,7 +200,7 @@ pub async fn fetch<T>(view: &dyn View, readings: &mut [Reading<T>]) -> Result<()
     for reading in readings {
         let guesses = reading.rows.iter_mut().filter(|read| read.is_guess);
         for (read, value) in guesses.zip(&mut values) {
-            if !read.learn(view, value) {
+            if !read.learn(view, value, !reading.is_read) {
                 reached!("reading.wrong-guess");
                 reading.result = None;
             }
@@ -189,6 +231,8 @@ pub async fn complete<T>(
 struct Guessing {
     view: Arc<dyn View>,
     likely: Likely,
+    is_read: bool,
+    expects_files: bool,
     rows: Mutex<Vec<Read>>,
 }
 
@@ -210,12 +254,12 @@ impl View for Guessing {
             is_guess: true,
         };
         // A search of the engine's memory that fails costs almost as much as the read that follows.
-        let found = match rows.iter().any(|read| read.is_guess) {
+        let found = match self.expects_files || rows.iter().any(|read| read.is_guess) {
             true => self.view.get_if_at_hand(family, key)?,
             false => self.view.get_at_once(family, key)?,
         };
         if let AtOnce::Known(value) = found {
-            read.learn(&*self.view, value);
+            read.learn(&*self.view, value, !self.is_read);
         }
         let value = read.value.clone();
         rows.insert(at, read);

@@ -88,6 +88,7 @@ pub(super) const AREAS: &[(&str, Group, &[&str])] = &[
     ]),
     ("replace", Failures, &["a_wiped_machine_is_replaced_through_a_snapshot_under_load"]),
     ("search", Accounts, &["accounts_are_found_once_their_index_is_complete"]),
+    ("stalled_disk", Failures, &["a_hanging_sync_stops_neither_heartbeats_nor_applies_nor_cached_reads"]),
     ("support", Accounts, &["two_accounts_are_merged_and_separated"]),
     ("tls", Operations, &["a_cluster_with_certificates_refuses_clients_without_one"]),
     ("tokens", Accounts, &["a_read_with_a_writes_token_sees_the_write_on_every_node"]),

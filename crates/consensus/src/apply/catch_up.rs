@@ -18,8 +18,8 @@ pub struct CatchUp(Arc<Mutex<Option<Instant>>>);
 
 impl CatchUp {
     /// Runs a read and observes its waits.
-    pub async fn observe<F: Future>(&self, read: F) -> F::Output {
-        READ.scope(self.clone(), read).await
+    pub fn observe<F: Future>(&self, read: F) -> impl Future<Output = F::Output> + use<F> {
+        READ.scope(self.clone(), read)
     }
 
     /// Waits until the observed read has been waiting for this long. Never returns if it does not.

@@ -1,4 +1,4 @@
-//! Keeps recently read rows in memory, and knows which rows were written recently.
+//! Keeps recently read rows and new sessions in memory, and knows which rows were written recently.
 //!
 //! Each applied batch begins a new *generation*, and a view belongs to the generation in which it
 //! was opened. Before a batch is written, its rows replace those in memory. So a row in memory is
@@ -18,11 +18,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_markers::sizes::HOT_ROW_MARKS;
 use holdfast_markers::{planted, reached, unlucky};
-use holdfast_storage::engine::{AtOnce, Batch, Direction, EngineError, Op, Row, View};
-use holdfast_types::Family;
+use holdfast_storage::engine::{AtOnce, Batch, Direction, EngineError, Footprint, Op, Row, View};
+use holdfast_storage::schema::claim;
+use holdfast_types::{Family, RowKind};
 use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{Equivalent, Weighter};
+use quick_cache::{Equivalent, OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of locks, each for a part of the marks.
@@ -31,11 +32,25 @@ const LOCKS: usize = 64;
 const ROW_BYTES: u64 = 512;
 /// Memory used by a row besides its key and value: two headers and the table entry.
 const OVERHEAD_BYTES: u64 = 192;
+/// A larger row enters the cache only when it is read.
+const SESSION_BYTES_MAX: usize = 2 << 10;
+/// The share of the cache for rows that were used again. The rest is for new rows, which must stay
+/// until the next check of their session.
+const PROVEN_SHARE: f64 = 0.7;
 
 /// Whether rows of this family are kept: the four rows of a login, and those that every call needs.
 fn is_kept(family: Family) -> bool {
     use Family::{Account, Activity, Claim, Credential, Meta};
     matches!(family, Account | Claim | Credential | Activity | Meta)
+}
+
+/// Whether a row enters the cache at its write: those of a session do, because checks follow. Apply
+/// cannot tell them from other small items. Those leave again after their probation.
+fn is_read_soon(family: Family, key: &[u8], value: &[u8]) -> bool {
+    let is_kind = |kind: RowKind| kind.family() == family && kind.has_key(key);
+    let is_of_item = is_kind(RowKind::Item) || is_kind(RowKind::Inventory);
+    value.len() <= SESSION_BYTES_MAX
+        && (is_of_item || (family == Family::Claim && claim::may_be_of_item(key)))
 }
 
 #[derive(PartialEq, Eq)]
@@ -55,6 +70,11 @@ impl Equivalent<Key<Box<[u8]>>> for Key<&[u8]> {
 
 fn hash(family: Family, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, family as u64)
+}
+
+/// The position of a key's mark.
+fn mark_of(family: Family, key: &[u8]) -> u32 {
+    (hash(family, key) % HOT_ROW_MARKS as u64) as u32
 }
 
 /// Passes on a hash that is complete already.
@@ -119,8 +139,14 @@ impl HotRows {
         let bytes = bytes as u64;
         let expected = usize::try_from(bytes / ROW_BYTES).unwrap_or(usize::MAX);
         let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());
+        let options = OptionsBuilder::new()
+            .estimated_items_capacity(expected)
+            .weight_capacity(bytes)
+            .hot_allocation(PROVEN_SHARE)
+            .build();
+        let options = options.expect("the size of the cache is set");
         HotRows {
-            rows: Cache::with(expected, bytes, Weight, hasher, lifecycle),
+            rows: Cache::with_options(options, Weight, hasher, lifecycle),
             marks: (0..HOT_ROW_MARKS).map(|_| AtomicU64::new(0)).collect(),
             locks: std::array::from_fn(|_| Mutex::new(())),
             floors: Default::default(),
@@ -129,7 +155,7 @@ impl HotRows {
 
     /// The mark of a key, and its lock.
     fn mark(&self, family: Family, key: &[u8]) -> (&AtomicU64, &Mutex<()>) {
-        let at = usize::try_from(hash(family, key) % HOT_ROW_MARKS as u64).unwrap_or_default();
+        let at = mark_of(family, key) as usize;
         (&self.marks[at], &self.locks[at % LOCKS])
     }
 
@@ -140,7 +166,12 @@ impl HotRows {
 
     /// No batch after this generation has written the row.
     fn last_written(&self, family: Family, key: &[u8]) -> u64 {
-        let mark = self.mark(family, key).0.load(Ordering::Acquire);
+        self.last_marked(family, mark_of(family, key))
+    }
+
+    /// The same for all rows with this mark.
+    fn last_marked(&self, family: Family, mark: u32) -> u64 {
+        let mark = self.marks[mark as usize].load(Ordering::Acquire);
         mark.max(self.floor(family).load(Ordering::Acquire))
     }
 
@@ -164,13 +195,14 @@ impl HotRows {
         if !is_kept(family) || (planted!("hot-row-outlives-its-write") && family != Family::Meta) {
             return;
         }
-        // A row that was not read recently would only push out others. The value is copied, because
-        // it is a part of a whole log entry.
-        if let Some((key, _)) = self.rows.remove(&Key(family, key))
-            && let Some(value) = value
-        {
-            let value = Some(Bytes::copy_from_slice(value));
-            self.rows.insert(key, Hot::new(generation, value));
+        let Some(value) = value else {
+            return drop(self.rows.remove(&Key(family, key)));
+        };
+        // Any other row that was not read recently would only push out those that were.
+        if is_read_soon(family, key, value) || self.rows.contains_key(&Key(family, key)) {
+            // The value is copied, because it is a part of a whole log entry.
+            let hot = Hot::new(generation, Some(Bytes::copy_from_slice(value)));
+            self.rows.insert(Key(family, key.into()), hot);
         }
     }
 
@@ -261,6 +293,19 @@ impl View for HotView {
             return Some(0);
         }
         Some(self.hot.last_written(family, key)).filter(|written| *written <= self.generation)
+    }
+
+    fn footprint(&self, rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<Footprint> {
+        Some(Footprint {
+            generation: self.generation,
+            marks: rows.map(|(family, key)| (family, mark_of(family, key))).collect(),
+        })
+    }
+
+    fn is_unchanged(&self, rows: &Footprint) -> bool {
+        // Either view may be the older one.
+        let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());
+        marks.all(|(family, mark)| self.hot.last_marked(*family, *mark) <= both)
     }
 
     fn attached(&self, family: Family, key: &[u8]) -> Option<Bytes> {
@@ -405,6 +450,45 @@ mod tests {
         store.hot.writing(&others, store.generation);
         let hot = store.view().kept(Family::Account, b"k").unwrap();
         assert_eq!(hot.value.unwrap(), "2");
+    }
+
+    #[test]
+    fn only_the_small_rows_of_items_enter_at_their_write() {
+        let (store, item) = (Store::new(), "12345678ann/isessions/key");
+        let enters = |family, key: &'static str, bytes| {
+            let mut batch = Batch::default();
+            batch.put(family, key, vec![0; bytes]);
+            store.hot.writing(&batch, 0);
+            store.view().kept(family, key.as_bytes()).is_some()
+        };
+        assert!(!enters(Family::Activity, item, SESSION_BYTES_MAX + 1));
+        assert!(enters(Family::Activity, item, SESSION_BYTES_MAX));
+        assert!(!enters(Family::Activity, "12345678ann", 10));
+        assert!(!enters(Family::Account, "12345678ann", 10));
+        assert!(
+            !enters(Family::Activity, item, 2 << 20),
+            "a row that cannot stay leaves"
+        );
+    }
+
+    #[test]
+    fn a_footprint_holds_only_in_views_with_the_same_rows() {
+        let mut store = Store::new();
+        let footprint = |view: &HotView| {
+            view.footprint(&mut [(Family::Account, &b"k"[..])].into_iter())
+                .unwrap()
+        };
+        store.write("1");
+        let old = store.view();
+        store.generation += 1;
+        assert!(store.view().is_unchanged(&footprint(&old)));
+        store.write("2");
+        let new = store.view();
+        assert!(!new.is_unchanged(&footprint(&old)) && !old.is_unchanged(&footprint(&new)));
+        assert!(new.is_unchanged(&footprint(&new)));
+        store.generation += 1;
+        store.hot.forget(&Family::ALL, store.generation);
+        assert!(!store.view().is_unchanged(&footprint(&new)));
     }
 
     #[test]

@@ -303,26 +303,27 @@ impl Writer {
         }
         let _busy = Busy::begin(&self.busy_since);
         writes_flow(&*self.engine).await;
-        self.engine.write(batch).map_err(explain)?;
-        if let Some(last) = group.last() {
-            self.progress
-                .send_modify(|progress| progress.written = last.ticket);
-        }
+        let (progress, ticket) = (self.progress.clone(), group.last().map_or(0, |last| last.ticket));
         let awaited = group
             .iter()
             .any(|request| !matches!(request.done, Done::NotAwaited));
-        if planted!("flush-reported-before-sync") {
-            let appends = group
-                .iter_mut()
-                .filter(|request| matches!(request.done, Done::Flushed(_)));
-            for request in appends {
-                std::mem::replace(&mut request.done, Done::NotAwaited).report(Ok(()));
-            }
-        }
-        if awaited {
-            crash_point!("log.written-not-synced").await;
+        let too_early: Vec<Done> = group
+            .iter_mut()
+            .filter(|request| {
+                matches!(request.done, Done::Flushed(_)) && planted!("flush-reported-before-sync")
+            })
+            .map(|request| std::mem::replace(&mut request.done, Done::NotAwaited))
+            .collect();
+        let written = move || {
+            progress.send_modify(|progress| progress.written = ticket);
+            too_early.into_iter().for_each(|done| done.report(Ok(())));
+        };
+        if !awaited {
+            self.engine.write(batch).map_err(explain)?;
+            written();
+        } else {
             let started = Instant::now();
-            let mut synced = self.engine.sync().await;
+            let mut synced = self.engine.write_and_sync(batch, Box::new(written)).await;
             if synced.is_err() && planted!("retry-after-failed-sync") {
                 synced = self.engine.sync().await;
             }

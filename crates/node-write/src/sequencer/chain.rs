@@ -7,8 +7,10 @@ use holdfast_machine::State;
 use holdfast_markers::planted;
 use holdfast_storage::proposed::Written;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::entry::Entry;
+use super::pace::Pace;
 
 /// Maximum number of entries in progress: while one is committed, the next is evaluated.
 const ENTRIES_IN_PROGRESS_MAX: usize = 2;
@@ -24,6 +26,9 @@ pub(super) struct Chain {
     pub(super) written: VecDeque<Arc<Written>>,
     /// Whether each of them was applied, in the same order. Empty until that is known.
     pub(super) outcomes: VecDeque<Arc<OnceLock<bool>>>,
+    /// The number of calls in each of them, and when it was proposed.
+    proposals: VecDeque<(usize, Instant)>,
+    pace: Pace,
     /// Notified after each outcome.
     settled: Arc<Notify>,
 }
@@ -31,13 +36,29 @@ pub(super) struct Chain {
 impl Chain {
     /// Whether this entry may be proposed now.
     pub(super) fn has_place_for(&self, entry: &Entry<'_>) -> bool {
-        let length = self.outcomes.len();
-        length == 0 || (length < ENTRIES_IN_PROGRESS_MAX && entry.is_worth_a_round())
+        match self.outcomes.len() {
+            0 => self.held_until(entry).is_none(),
+            length => length < ENTRIES_IN_PROGRESS_MAX && entry.is_worth_a_round(),
+        }
     }
 
-    /// Adds an entry that is proposed on top of the others. The result must be called once, with
-    /// whether the entry was applied.
-    pub(super) fn add(&mut self, term: u64, tip: State, written: Written) -> impl FnOnce(bool) + use<> {
+    /// Until when this entry waits for more requests, although none is in progress.
+    pub(super) fn held_until(&self, entry: &Entry<'_>) -> Option<Instant> {
+        // Bulk work sends its next step only after this one, so it would only lose time.
+        let may_wait = self.outcomes.is_empty() && !entry.is_full() && !entry.has_bulk_work();
+        self.pace.held_until(entry.evaluations()).filter(|_| may_wait)
+    }
+
+    /// Adds an entry that is proposed on top of the others, with the requests of this many calls.
+    /// The result must be called once, with whether the entry was applied.
+    pub(super) fn add(
+        &mut self,
+        term: u64,
+        tip: State,
+        written: Written,
+        calls: usize,
+    ) -> impl FnOnce(bool) + use<> {
+        self.proposals.push_back((calls, Instant::now()));
         let outcome = Arc::<OnceLock<bool>>::default();
         self.term = term;
         self.tip = Some(tip);
@@ -53,7 +74,9 @@ impl Chain {
     /// Waits until the oldest entry is applied, and removes it. Returns false if any entry has
     /// failed: Raft may refuse one while those before it wait for a quorum. If the future is
     /// dropped, nothing is lost.
-    pub(super) async fn next_outcome(&mut self) -> bool {
+    ///
+    /// `waiting`: the number of requests that wait for the next entry.
+    pub(super) async fn next_outcome(&mut self, waiting: usize) -> bool {
         loop {
             if self.outcomes.iter().any(|outcome| outcome.get() == Some(&false)) {
                 return false;
@@ -65,6 +88,9 @@ impl Chain {
             {
                 self.outcomes.pop_front();
                 self.written.pop_front();
+                if let Some((calls, proposed)) = self.proposals.pop_front() {
+                    self.pace.applied(calls, waiting, proposed.elapsed());
+                }
                 if self.outcomes.is_empty() {
                     // The next entry begins on what is applied.
                     self.tip = None;
@@ -82,6 +108,7 @@ impl Chain {
             self.written.clear();
         }
         self.outcomes.clear();
+        self.proposals.clear();
     }
 }
 
@@ -95,23 +122,23 @@ mod tests {
     #[test]
     fn applied_entries_leave_in_their_order() {
         let mut chain = Chain::default();
-        let mut add = || chain.add(1, State::new(SHARD), Written::default());
+        let mut add = || chain.add(1, State::new(SHARD), Written::default(), 1);
         let (first, second) = (add(), add());
         second(true);
-        assert_eq!(chain.next_outcome().now_or_never(), None);
+        assert_eq!(chain.next_outcome(0).now_or_never(), None);
         first(true);
-        assert_eq!(chain.next_outcome().now_or_never(), Some(true));
+        assert_eq!(chain.next_outcome(0).now_or_never(), Some(true));
         assert!(chain.tip.is_some());
-        assert_eq!(chain.next_outcome().now_or_never(), Some(true));
+        assert_eq!(chain.next_outcome(0).now_or_never(), Some(true));
         assert!(chain.tip.is_none() && chain.written.is_empty());
     }
 
     #[test]
     fn a_refused_entry_does_not_wait_for_the_one_before_it() {
         let mut chain = Chain::default();
-        let mut add = || chain.add(1, State::new(SHARD), Written::default());
+        let mut add = || chain.add(1, State::new(SHARD), Written::default(), 1);
         let (_first, second) = (add(), add());
         second(false);
-        assert_eq!(chain.next_outcome().now_or_never(), Some(false));
+        assert_eq!(chain.next_outcome(0).now_or_never(), Some(false));
     }
 }

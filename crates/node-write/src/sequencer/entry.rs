@@ -124,6 +124,11 @@ impl<'c> Entry<'c> {
         self.evaluations >= ROUND_REQUESTS || self.bytes >= ENTRY_BYTES
     }
 
+    /// Whether it has anything but the requests of clients.
+    pub(super) fn has_bulk_work(&self) -> bool {
+        !self.prepared.iter().all(Prepared::is_call)
+    }
+
     pub(super) async fn take(&mut self, waiting: Waiting) {
         // The entry may have waited for those in progress since it began.
         self.on.read_clock();

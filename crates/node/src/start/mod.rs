@@ -303,9 +303,6 @@ async fn ended(servers: Vec<JoinHandle<()>>, within: Duration) -> Vec<JoinHandle
 }
 
 fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
-    let budget_bytes = usize::try_from(config.limits.memory_budget_mib * 1024 * 1024).unwrap_or(usize::MAX);
-    // The program, its threads and its tables of phone numbers take about this much in any case.
-    let free_bytes = budget_bytes.saturating_sub(128 << 20).max(budget_bytes / 2);
     let usual = ConsensusConfig::new(config.cluster_id(), config.node.id);
     ConsensusConfig {
         location: config.location(),
@@ -322,13 +319,11 @@ fn consensus_config(config: &Config, tls: Option<&Tls>) -> ConsensusConfig {
         log_entries_kept_max: config.history.log_entries,
         // The engine has half of the budget, and a quarter of that for memory tables. It flushes by
         // itself when seven eighths of them are full.
-        flush_bytes: budget_bytes as u64 / 8 * 3 / 4,
+        flush_bytes: (config.limits.memory_budget_mib << 20) / 8 * 3 / 4,
         log_disk_free_bytes_min: config.disk.reserve_mib * 1024 * 1024 * 2,
         is_log_archived: config.backup.is_some(),
-        log_cache_bytes: free_bytes / 16,
-        // A row from there costs far less than one from the engine's cache. Small budgets have no
-        // room for more than an eighth.
-        hot_rows_bytes: (free_bytes + budget_bytes.saturating_sub(256 << 20)) / 8,
+        log_cache_bytes: config.limits.free_bytes() / 16,
+        hot_rows_bytes: config.limits.row_cache_bytes(),
         ..usual
     }
 }

@@ -72,3 +72,22 @@ async fn the_audit_log_has_the_calls_in_a_batch() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_refused_read_of_a_shared_frame_is_recorded() {
+    let world = World::with_rules().await;
+    let get = call(&v1::GetAccountRequest {
+        name: "realms/default/accounts/ann".into(),
+        ..Default::default()
+    });
+    let answers = send(&world.client_port(3, "stranger"), vec![get.clone(); 5])
+        .await
+        .unwrap();
+    assert!(answers.iter().all(|answer| outcome(answer) == "ROLE_MISSING"));
+    eventually("all five calls are recorded", async || {
+        let log = world.audit_log().await;
+        let records = log.iter().filter(|record| record.method == get.method);
+        records.map(|record| record.count).sum::<u32>() == 5
+    })
+    .await;
+}

@@ -137,6 +137,11 @@ mod reads;
 
 pub(super) use self::reads::Order;
 
+/// Whether the client with this number sends its calls in batches.
+fn sends_batches(number: u32) -> bool {
+    number % 3 == 1
+}
+
 impl Caller {
     /// Creates the client with this number. Its name is the scope of its request ids. Every third
     /// client sends its calls in batches.
@@ -158,7 +163,7 @@ impl Caller {
         let client = Client::connect_near(config, near).map_err(|error| error.to_string())?;
         Ok(Caller {
             number,
-            client: if number % 3 == 1 {
+            client: if sends_batches(number) {
                 client.gathering()
             } else {
                 client.without_gathering()

@@ -315,6 +315,20 @@ pub async fn a_crash_keeps_what_was_synced<S: Subject>(mut subject: S) {
     assert_eq!(get(&*engine.view(), "a").as_deref(), Some(&b"after"[..]));
 }
 
+/// A batch that comes with its sync is visible when the engine says so, and durable at the end.
+pub async fn a_write_may_come_with_its_sync<S: Subject>(mut subject: S) {
+    let (engine, (sender, seen)) = (subject.engine(), std::sync::mpsc::channel());
+    let reader = engine.clone();
+    let written = Box::new(move || drop(sender.send(get(&*reader.view(), "a"))));
+    let synced = engine.write_and_sync(put("a", "1"), written).await;
+    synced.expect("a healthy engine syncs");
+    assert_eq!(seen.try_recv(), Ok(Some("1".into())));
+    drop(engine);
+    if subject.crash().await {
+        assert_eq!(get(&*subject.engine().view(), "a").as_deref(), Some(&b"1"[..]));
+    }
+}
+
 /// A starting node considers everything it finds durable, such as its own log and vote. So opening
 /// a store must make it durable.
 pub async fn what_an_open_finds_is_durable<S: Subject>(mut subject: S) {

@@ -102,6 +102,7 @@ pub async fn run_all<F: Factory>(factory: &F) {
     staging::an_install_can_be_repeated(factory.fresh().await).await;
     duties::a_restart_keeps_everything(factory.fresh().await).await;
     duties::a_crash_keeps_what_was_synced(factory.fresh().await).await;
+    duties::a_write_may_come_with_its_sync(factory.fresh().await).await;
     duties::what_an_open_finds_is_durable(factory.fresh().await).await;
     duties::a_crash_keeps_what_was_flushed_or_ingested(factory.fresh().await).await;
     duties::a_crash_keeps_whole_batches(factory).await;

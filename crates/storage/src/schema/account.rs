@@ -4,6 +4,7 @@
 //! The record has a header and a body. The body contains the personal data, so readers that need
 //! only the account's state do not decode it.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -37,12 +38,37 @@ pub struct AccountKey {
 /// The slot of an account. The keys of its request records and deadlines begin with the bucket of
 /// this slot.
 pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
-    Slot::keyed(&realm.slot_key, id.as_str().as_bytes())
+    thread_local! {
+        /// A request needs the keys of many rows of one account, so each thread keeps the last slot.
+        static LAST: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
+    }
+    LAST.with_borrow_mut(|(key, known, slot)| {
+        if known != id.as_str() || *key != realm.slot_key {
+            *key = realm.slot_key;
+            id.as_str().clone_into(known);
+            *slot = Slot::keyed(key, known.as_bytes());
+        }
+        *slot
+    })
 }
 
 /// The key of an account.
 pub fn key(realm: &Realm, id: &AccountId) -> Bytes {
-    slotted::key(slot(realm, id), realm.number, id.as_str().as_bytes())
+    key_with(realm, id, &[])
+}
+
+/// The key of an account, followed by these parts.
+pub(super) fn key_with(realm: &Realm, id: &AccountId, parts: &[&[u8]]) -> Bytes {
+    let (head, id) = (
+        slotted::head(slot(realm, id), realm.number),
+        id.as_str().as_bytes(),
+    );
+    let mut key =
+        Vec::with_capacity(head.len() + id.len() + parts.iter().map(|part| part.len()).sum::<usize>());
+    for part in [&head[..], id].iter().chain(parts) {
+        key.extend_from_slice(part);
+    }
+    key.into()
 }
 
 /// Decodes a key.

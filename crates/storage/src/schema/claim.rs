@@ -12,7 +12,9 @@ use std::cell::RefCell;
 use bytes::{BufMut, Bytes, BytesMut};
 use hmac::{Hmac, KeyInit, Mac};
 use holdfast_accounts::{Claim, ClaimState};
-use holdfast_types::{AccountId, CanonicalIdentifier, ClaimKey, Family, Millis, Realm, RowKind, Slot};
+use holdfast_types::{
+    AccountId, CanonicalIdentifier, ClaimKey, Family, IdentifierKind, Millis, Realm, RowKind, Slot,
+};
 use sha2::Sha256;
 
 use super::{Damaged, PLACEMENT, bytes, message};
@@ -42,6 +44,12 @@ pub fn key(realm: &Realm, generation: &ClaimKey, identifier: &CanonicalIdentifie
     key.put_u8(generation.id);
     key.put_slice(&hmac.finalize().into_bytes());
     key.freeze()
+}
+
+/// Whether this may be the key of an item's claim, rather than that of an email, a user name or a
+/// phone number.
+pub fn may_be_of_item(key: &[u8]) -> bool {
+    key.get(8) == Some(&(IdentifierKind::External.namespace() as u8))
 }
 
 /// An HMAC that has hashed only its key. For a short text, that is half of the work, and nearly all

@@ -5,7 +5,7 @@ use holdfast_accounts::{ItemKey, Row, RowKey, Versioned};
 use holdfast_machine::{Body, Mutation, Write};
 use holdfast_types::{Correction, Corrections, Item, Millis, RowKind, Stamp};
 
-use super::{Record, message};
+use super::{Record, SHARD, message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::Clock;
@@ -19,7 +19,10 @@ pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
 
 /// The corrections in a view.
 pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
-    Ok(read(view)?.value.corrections())
+    // Each read of an item asks, so this does not copy the key as `read` does.
+    let decode = |record| message::<Clock>(KIND.family(), record);
+    let found = row::get(view, KIND, &KIND.prefix(SHARD), decode)?;
+    Ok(found.map_or(Corrections(Vec::new()), |row| row.value.corrections()))
 }
 
 /// The corrections after this command, if it sets the clock.

@@ -16,7 +16,7 @@ const FAMILY: Family = KIND.family();
 /// The key of another row beside an account's credentials. `suffix` begins with a `/`, which no
 /// account id contains, so no credentials have the same key.
 pub(super) fn key_beside(realm: &Realm, account: &AccountId, suffix: &[u8]) -> Bytes {
-    [&account::key(realm, account)[..], suffix].concat().into()
+    account::key_with(realm, account, &[suffix])
 }
 
 /// Encodes the credentials of an account.

@@ -28,8 +28,11 @@ pub fn inventory_key(realm: &Realm, account: &AccountId) -> Bytes {
 /// The key of an item.
 pub fn key(realm: &Realm, item: &ItemKey) -> Bytes {
     let ItemPlace { collection, key } = &item.place;
-    let rest = [SUFFIX, collection.as_bytes(), b"/", key.as_bytes()].concat();
-    credential::key_beside(realm, &item.account, &rest)
+    account::key_with(
+        realm,
+        &item.account,
+        &[SUFFIX, collection.as_bytes(), b"/", key.as_bytes()],
+    )
 }
 
 /// Decodes the key of an item.

@@ -202,7 +202,7 @@ codecs! {
         claim::encode, |_, record| claim::decode(record);
     Request: request::key, request::encode, |_, record| request::decode(record);
     Due: due::key, |action| due::encode(*action), |_, record| due::decode(record);
-    Realm: |_, number| realm::key(*number), realm::encode, |_, record| realm::decode(record);
+    Realm: |_, number| realm::key(*number), |realm| realm::encode(realm), |_, record| realm::decode(record).map(Box::new);
     Held: |realm, key| held::key(realm, &key.account, key.revision),
         account::encode, |key, record| account::decode(key.account.clone(), record);
     Inventory: item::inventory_key, item::encode_inventory, |_, record| item::decode_inventory(record);

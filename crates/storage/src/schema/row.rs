@@ -60,7 +60,14 @@ pub(super) fn open<T>(
     value: &Bytes,
     decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
 ) -> Result<Versioned<T>, Damaged> {
-    let envelope = envelope_of(kind, key, value)?;
+    open_envelope(kind, envelope_of(kind, key, value)?, decode)
+}
+
+fn open_envelope<T>(
+    kind: RowKind,
+    envelope: envelope::Envelope,
+    decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
+) -> Result<Versioned<T>, Damaged> {
     if envelope.key_id != PLAIN {
         let what = format!(
             "it is encrypted with key {}, which this build does not know",
@@ -81,10 +88,11 @@ pub(super) fn unseal<T>(
     (key, value): (&[u8], &Bytes),
     decode: impl FnOnce(Bytes) -> Result<T, Damaged>,
 ) -> Result<Versioned<T>, EngineError> {
-    let envelope::Envelope { key_id, stamp, body } = envelope_of(kind, key, value)?;
-    if key_id == PLAIN || !RowKind::is_sealed(kind.family(), key) {
-        return Ok(open(kind, key, value, decode)?);
+    let envelope = envelope_of(kind, key, value)?;
+    if envelope.key_id == PLAIN || !RowKind::is_sealed(kind.family(), key) {
+        return Ok(open_envelope(kind, envelope, decode)?);
     }
+    let envelope::Envelope { key_id, stamp, body } = envelope;
     match keys.map_or(Err(OpenError::NoKey), |keys| keys.open(key_id, key, &body)) {
         Ok(record) => Ok(Versioned {
             value: decode(record.into())?,

@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use holdfast_types::{Family, RealmNumber, Slot};
 
 use super::cursor::Cursor;
@@ -18,14 +18,14 @@ pub(super) enum Met {
     Foreign(Bytes),
 }
 
+/// The beginning of all keys with this slot and realm.
+pub(super) fn head(slot: Slot, realm: RealmNumber) -> [u8; 8] {
+    (u64::from(PLACEMENT.0) << 48 | u64::from(slot.0) << 32 | u64::from(realm.0)).to_be_bytes()
+}
+
 /// The key that begins with this slot and realm.
 pub(super) fn key(slot: Slot, realm: RealmNumber, rest: &[u8]) -> Bytes {
-    let mut key = BytesMut::with_capacity(8 + rest.len());
-    key.put_u16(PLACEMENT.0);
-    key.put_u16(slot.0);
-    key.put_u32(realm.0);
-    key.put_slice(rest);
-    key.freeze()
+    [&head(slot, realm)[..], rest].concat().into()
 }
 
 /// The rows of a realm in key order, after this key. The scan ends after an error.

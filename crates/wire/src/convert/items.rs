@@ -174,14 +174,17 @@ pub struct LookupItem {
 }
 
 /// Reads a LookupItem request.
-pub fn lookup_item(message: v1::LookupItemRequest) -> Result<LookupItem, Rejection> {
+pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
     check.collection("collection", &message.collection);
     check.item_key("key", &message.key);
-    let place = ItemPlace::new(message.collection, message.key);
-    let freshness = freshness(&mut check, message.consistency);
-    let mask = message.read_mask.map(|mask| read_mask(&mut check, Some(mask)));
+    let place = ItemPlace::new(&message.collection, &message.key);
+    let freshness = freshness(&mut check, message.consistency.clone());
+    let mask = message
+        .read_mask
+        .clone()
+        .map(|mask| read_mask(&mut check, Some(mask)));
     check.finish(realm.map(|realm| LookupItem {
         mask,
         realm,

@@ -2,7 +2,7 @@
 
 use holdfast_client::{ClientError, v1};
 
-use super::{Caller, Freshness, Via};
+use super::{Caller, Freshness, Via, sends_batches, stale};
 use crate::history::{AccountView, Input, Outcome, Output, is_set_apart};
 use crate::workload::Endpoint;
 use crate::workload::convert::{self, failed_read};
@@ -36,10 +36,32 @@ impl Caller {
         };
         let answer = match via {
             Via::Node(node) => self.get_from(node, call, message).await,
-            Via::Client => ask!(self, get_account, message),
+            Via::Client => self.get_in_company(message).await,
         };
         let answer = answer.map(|answer| (answer.account, answer.consistency_token));
         self.found(call, Some(account), answer)
+    }
+
+    /// Reads an account with the production client. A client with batches also sends a stale read
+    /// and a copy, because only then does a node have calls that could share a frame.
+    async fn get_in_company(
+        &self,
+        message: v1::GetAccountRequest,
+    ) -> Result<v1::GetAccountResponse, ClientError> {
+        if !sends_batches(self.number) {
+            return ask!(self, get_account, message);
+        }
+        let any_age = v1::Consistency {
+            mode: Some(stale(None)),
+            ..v1::Consistency::default()
+        };
+        let old = v1::GetAccountRequest {
+            consistency: Some(any_age),
+            ..message.clone()
+        };
+        let get = async |message| ask!(self, get_account, message);
+        let (_, _, judged) = futures::join!(get(old), get(message.clone()), get(message));
+        judged
     }
 
     /// Reads an account from one node. If the answer says how stale it is, that is judged too.

@@ -1,0 +1,118 @@
+//! Finds the point reads of a batch that can share a frame. Usually all of one method can.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use holdfast_markers::{planted, reached};
+use holdfast_node_base::trace::TraceContext;
+use holdfast_node_shard::reads;
+use holdfast_types::{Feature, RealmId};
+use holdfast_wire::v1;
+use tonic::{Response, Status};
+
+use super::{Batch, Carried, Running, needs_barrier};
+use crate::frame::Frame;
+use crate::point_reads::{self, PointRead, Ready};
+
+/// A frame has the earliest deadline of its calls. No call loses more than one part in this many of
+/// its time by that. Libraries send the time that is left, so timeouts are hardly ever equal.
+const TIMEOUT_PARTS: u32 = 100;
+
+/// What the calls of a frame have in common.
+#[derive(PartialEq)]
+struct Common {
+    realm: Option<RealmId>,
+    consistency: Option<v1::Consistency>,
+    feature: Option<Feature>,
+    /// The position of a call whose trace is exported. It needs a timeline of its own.
+    exported: Option<usize>,
+}
+
+struct Group<M> {
+    common: Common,
+    /// The shortest and the longest timeout.
+    timeouts: (Duration, Duration),
+    indexes: Vec<usize>,
+    traces: Vec<TraceContext>,
+    messages: Vec<M>,
+}
+
+/// Begins these calls of one method.
+pub(super) fn begin<'b, M: PointRead + prost::Name>(
+    batch: &'b Batch,
+    calls: Vec<Carried>,
+    running: &Running<'b>,
+) {
+    let mut groups: Vec<Group<M>> = Vec::new();
+    // Most batches have one group, which then needs no reallocation.
+    let mut capacity = calls.len();
+    for call in calls {
+        let Some(mut message) = batch.decode::<M>(call.index, call.request) else {
+            continue;
+        };
+        let common = Common {
+            realm: message.realm(),
+            consistency: message.consistency_mut().and_then(|given| given.clone()),
+            feature: message.feature(),
+            exported: call.trace.span.map(|_| call.index),
+        };
+        let at = groups.iter().position(|group| group.takes(&common, call.timeout));
+        let at = at.unwrap_or_else(|| {
+            groups.push(Group::new(common, call.timeout, std::mem::take(&mut capacity)));
+            groups.len() - 1
+        });
+        let group = &mut groups[at];
+        group.timeouts = group.timeouts_with(call.timeout);
+        group.indexes.push(call.index);
+        group.traces.push(call.trace);
+        group.messages.push(message);
+    }
+    for group in groups {
+        running.push(Box::pin(group.answer(batch)));
+    }
+}
+
+impl<M: PointRead> Group<M> {
+    fn new(common: Common, timeout: Duration, capacity: usize) -> Self {
+        Group {
+            common,
+            timeouts: (timeout, timeout),
+            indexes: Vec::with_capacity(capacity),
+            traces: Vec::with_capacity(capacity),
+            messages: Vec::with_capacity(capacity),
+        }
+    }
+
+    fn timeouts_with(&self, timeout: Duration) -> (Duration, Duration) {
+        (self.timeouts.0.min(timeout), self.timeouts.1.max(timeout))
+    }
+
+    fn takes(&self, common: &Common, timeout: Duration) -> bool {
+        let (shortest, longest) = self.timeouts_with(timeout);
+        let is_alike = self.common == *common
+            || (planted!("frame-mixes-consistencies") && self.common.realm == common.realm);
+        is_alike && (longest - shortest) * TIMEOUT_PARTS <= longest
+    }
+
+    async fn answer(mut self, batch: &Batch) {
+        if self.messages.len() > 1 {
+            reached!("batch.frame-shared");
+        }
+        let (timeout, indexes) = (self.timeouts.0, &self.indexes);
+        let mut call = batch.call(M::METHOD, self.traces[0].clone(), timeout);
+        call.realm = self.common.realm;
+        let (passed, way) = batch
+            .pass(needs_barrier(&mut self.messages[0]), call.deadline)
+            .await;
+        let frame = Frame::begin(&batch.service.calls, M::METHOD, call, way, self.traces);
+        let mut reply = |at: usize, answer: Result<Response<Ready<M::Response>>, Status>| {
+            batch.outbox.put(
+                indexes[at],
+                answer.map(|response| response.map(Ready::into_bytes)),
+            );
+            batch.outbox.take_turn()
+        };
+        let work = reads::after_barrier(passed, point_reads::answer_all(frame, &self.messages, &mut reply));
+        batch.guarded(indexes, timeout, pin!(work)).await;
+    }
+}

@@ -1,0 +1,162 @@
+//! Collects the answers of a batch, and sends those that are ready together as one message.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_node_calls::telemetry::STALENESS;
+use holdfast_node_shard::Shard;
+use holdfast_node_transport::{Backlog, Charge};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use holdfast_wire::v1;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::mpsc;
+use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
+
+/// An answer of up to this size is sent even if large ones have taken all their memory.
+const SMALL_BYTES: usize = 4 << 10;
+/// A message takes no more answers once it has this size. Most clients accept 4 MiB.
+const MESSAGE_BYTES: usize = 256 << 10;
+
+/// A message, and its memory until the caller has read it.
+type Counted = (v1::BatchResponse, Vec<Charge>);
+
+pub(super) struct Outbox {
+    shard: Arc<Shard>,
+    backlog: Backlog,
+    /// It gets at most one message for each call.
+    sender: mpsc::UnboundedSender<Counted>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// For each call without an answer, the `traceparent` that it will get. That is empty if the
+    /// caller knows the trace.
+    open: Vec<Option<String>>,
+    next: Counted,
+    /// The size of the next message.
+    bytes: usize,
+    /// The leader's address in the next message.
+    leader: String,
+    /// Whether a full message has left since other tasks last had a turn.
+    owes_turn: bool,
+}
+
+impl Outbox {
+    /// The outbox for this many calls, and the receiver of its messages.
+    pub(super) fn new(
+        shard: Arc<Shard>,
+        backlog: Backlog,
+        calls: usize,
+    ) -> (Self, mpsc::UnboundedReceiver<Counted>) {
+        let (sender, messages) = mpsc::unbounded_channel();
+        let state = Mutex::new(State {
+            open: vec![Some(String::new()); calls],
+            next: (
+                v1::BatchResponse {
+                    answers: Vec::with_capacity(calls),
+                },
+                Vec::with_capacity(calls),
+            ),
+            ..State::default()
+        });
+        let outbox = Outbox {
+            shard,
+            backlog,
+            sender,
+            state,
+        };
+        (outbox, messages)
+    }
+
+    /// Waits until the caller has left.
+    pub(super) async fn closed(&self) {
+        self.sender.closed().await;
+    }
+
+    /// Tells a caller of the trace that this node has begun for its call.
+    pub(super) fn tell_trace(&self, index: usize, traceparent: String) {
+        self.state.lock().open[index] = Some(traceparent);
+    }
+
+    /// Answers a call, unless it has an answer.
+    pub(super) fn put(&self, index: usize, answer: Result<Response<Bytes>, Status>) {
+        match answer {
+            Ok(response) => {
+                let mut answer = with_metadata(response.metadata());
+                answer.response = response.into_inner();
+                self.add(index, answer);
+            }
+            Err(status) => self.fail(index, &status),
+        }
+    }
+
+    /// Fails a call, unless it has an answer.
+    pub(super) fn fail(&self, index: usize, status: &Status) {
+        self.add(index, failure(status));
+    }
+
+    fn add(&self, index: usize, mut answer: v1::BatchedAnswer) {
+        let mut state = self.state.lock();
+        let Some(traceparent) = state.open[index].take() else {
+            return;
+        };
+        if state.next.0.answers.is_empty() {
+            state.leader = self.shard.leader_client_address().unwrap_or_default();
+        }
+        (answer.traceparent, answer.leader) = (traceparent, state.leader.clone());
+        let bytes = answer.encoded_len();
+        match self.backlog.room_for(bytes, bytes <= SMALL_BYTES) {
+            Some(room) => state.next.1.push(room),
+            None => {
+                let why =
+                    "this node has no memory left for answers that are not read yet; repeat this call alone";
+                let full = Problem::new(Reason::Overloaded, why).outcome(OutcomeView::Unknown);
+                answer = failure(&full.to_status());
+            }
+        }
+        answer.index = u32::try_from(index).expect("a batch has few calls");
+        state.next.0.answers.push(answer);
+        state.bytes += bytes;
+        if state.bytes >= MESSAGE_BYTES {
+            state.owes_turn = true;
+            drop(state);
+            self.send();
+        }
+    }
+
+    /// Sends the answers that are ready.
+    pub(super) fn send(&self) {
+        let mut state = self.state.lock();
+        if !state.next.0.answers.is_empty() {
+            state.bytes = 0;
+            // If the caller has left, `closed` ends the batch.
+            drop(self.sender.send(std::mem::take(&mut state.next)));
+        }
+    }
+
+    /// Whether other tasks should get a turn now, because so much has been sent since their last.
+    pub(super) fn take_turn(&self) -> bool {
+        std::mem::take(&mut self.state.lock().owes_turn)
+    }
+}
+
+fn failure(status: &Status) -> v1::BatchedAnswer {
+    v1::BatchedAnswer {
+        code: status.code() as i32,
+        message: status.message().to_owned(),
+        details: Bytes::copy_from_slice(status.details()),
+        ..with_metadata(status.metadata())
+    }
+}
+
+fn with_metadata(metadata: &MetadataMap) -> v1::BatchedAnswer {
+    // Even an empty map would parse the key.
+    let age = (!metadata.is_empty()).then(|| metadata.get(STALENESS)?.to_str().ok()?.parse().ok());
+    v1::BatchedAnswer {
+        staleness_ms: age.flatten(),
+        ..v1::BatchedAnswer::default()
+    }
+}

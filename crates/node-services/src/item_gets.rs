@@ -1,0 +1,170 @@
+//! GetItem and LookupItem. The latter is the check of a session.
+
+use holdfast_accounts::{self as accounts, Keyed, View as _};
+use holdfast_api::encoded::Encoded;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::collections::{self, Use};
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::reading::Likely;
+use holdfast_storage::schema::RowView;
+use holdfast_types::{Account, Feature, Item, ItemObstacle, Millis, RealmId, Rejection};
+use holdfast_wire::convert::accounts::{state, to_message};
+use holdfast_wire::convert::items::{self as messages, GetItems, LookupItem};
+use holdfast_wire::convert::read_mask::ReadMask;
+use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::status::Problem;
+use holdfast_wire::v1;
+
+use crate::item_reads::{allow, declared, find, invalid, readable, realm_of};
+use crate::point_reads::{Found, PointRead, Query, Ready, Source, Warm};
+
+impl PointRead for v1::GetItemRequest {
+    type Query = GetItems;
+
+    fn query(&self) -> Result<GetItems, Rejection> {
+        messages::get_item(self.clone())
+    }
+}
+
+impl Query for GetItems {
+    type Response = v1::GetItemResponse;
+    type Rows = accounts::Found<Option<Item>>;
+    const LIKELY: Likely = Likely::Present;
+
+    fn scope(&self) -> (RealmId, Freshness) {
+        (realm_of(self), self.freshness)
+    }
+
+    fn mask(&self) -> Option<&ReadMask> {
+        None
+    }
+
+    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
+        allow(on.calls, on.call, &on.fresh, self, |_| "name".to_owned()).map(|()| None)
+    }
+
+    fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError> {
+        find(rows, &self.keys[0], clock)
+    }
+
+    fn finish(
+        &self,
+        rows: Self::Rows,
+        on: &Source<'_>,
+        _: Warm<'_>,
+    ) -> Result<Found<Self::Response>, Failure> {
+        let (account, item) = readable(rows)?;
+        let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
+        let (name, end) = (
+            messages::item_name(&self.realm, &account, &self.keys[0].place),
+            item.expire_time,
+        );
+        let response = v1::GetItemResponse {
+            item: Some(messages::to_message(name, item)),
+            consistency_token: on.token.clone(),
+        };
+        Ok(Found {
+            response: Encoded::from(response).into(),
+            end,
+        })
+    }
+}
+
+impl PointRead for v1::LookupItemRequest {
+    type Query = LookupItem;
+
+    fn query(&self) -> Result<LookupItem, Rejection> {
+        messages::lookup_item(self)
+    }
+
+    fn feature(&self) -> Option<Feature> {
+        // A node of the release before would leave the account out.
+        self.read_mask.is_some().then_some(Feature::Sessions)
+    }
+}
+
+impl Query for LookupItem {
+    type Response = v1::LookupItemResponse;
+    /// The item, and its account if the request has a mask.
+    type Rows = (Keyed, Option<Box<Account>>);
+    const LIKELY: Likely = Likely::Absent;
+
+    fn scope(&self) -> (RealmId, Freshness) {
+        (self.realm.clone(), self.freshness)
+    }
+
+    fn mask(&self) -> Option<&ReadMask> {
+        self.mask.as_ref()
+    }
+
+    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
+        let (shard, name) = (&on.calls.shard, &self.place.collection);
+        let rules = declared(&on.fresh, name, false, || "collection".to_owned())?;
+        collections::require(shard, &on.call.caller, on.fresh.realm(), name, Use::Read)?;
+        if rules.of_realm.is_some() {
+            let why = format!("\"{name}\" belongs to the realm, so get its items with `-` as the account");
+            return Err(invalid("collection", why).into());
+        }
+        if !rules.unique_keys {
+            let why = format!("\"{name}\" has no unique keys, so only their accounts lead to its items");
+            return Err(invalid("collection", why).into());
+        }
+        if self.mask.is_some() {
+            return Ok(None);
+        }
+        let known = shard.lookups.get(&on.fresh, &self.place, on.clock, &on.token);
+        Ok(known.map(|(bytes, end)| Found {
+            response: Ready::Bytes(bytes),
+            end,
+        }))
+    }
+
+    fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError> {
+        let keyed = accounts::look_up_item(rows, rows.realm(), &self.place, clock)?;
+        let account = match (&keyed, &self.mask) {
+            (Keyed::Item(id, ..), Some(_)) => rows.account(id)?.map(|row| Box::new(row.value)),
+            _ => None,
+        };
+        Ok((keyed, account))
+    }
+
+    fn finish(
+        &self,
+        (keyed, account): Self::Rows,
+        on: &Source<'_>,
+        warm: Warm<'_>,
+    ) -> Result<Found<Self::Response>, Failure> {
+        let (id, account_state, item) = match keyed {
+            Keyed::Item(id, account_state, item) => (id, account_state, item),
+            Keyed::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
+            Keyed::Moving => return Err(Rejection::ItemsMoving.into()),
+        };
+        let (name, end) = (
+            messages::item_name(&self.realm, &id, &self.place),
+            item.expire_time,
+        );
+        let rules = on.fresh.realm().config.collections.get(&self.place.collection);
+        let masked = self.mask.as_ref().zip(account);
+        let mut response = v1::LookupItemResponse {
+            item: Some(messages::to_message(name, item)),
+            account_id: id.as_str().to_owned(),
+            account_state: state(account_state).into(),
+            account: masked.map(|(mask, account)| mask.apply(to_message(&self.realm, *account))),
+            is_session: rules.is_some_and(|rules| rules.sessions),
+            ..v1::LookupItemResponse::default()
+        };
+        if self.mask.is_none()
+            && let Some(rows) = warm.and_then(|footprint| footprint())
+        {
+            on.calls
+                .shard
+                .lookups
+                .put(&on.fresh, &self.place, &response, end, rows);
+        }
+        response.consistency_token = on.token.clone();
+        Ok(Found {
+            response: Encoded::from(response).into(),
+            end,
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Caches the answers to lookups by key, because a session is checked many times between two
+//! changes. Without the cache, each check hashes five keys, decodes four rows and decrypts one.
+//!
+//! Nothing invalidates an entry. Instead, each read judges it anew: none of the rows that it was
+//! made from has been written, the realm has the same rules, and the item has not expired. So an
+//! entry is used only if reading the rows would give the same answer.
+
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_markers::{planted, reached, unlucky};
+use holdfast_storage::engine::Footprint;
+use holdfast_types::{ItemPlace, Millis, RealmNumber, Stamp};
+use holdfast_wire::v1::LookupItemResponse;
+use prost::{Message, encoding};
+use quick_cache::sync::Cache;
+use quick_cache::{Equivalent, Weighter};
+
+use crate::Shard;
+use crate::rows::FreshRows;
+
+/// How often the cache is emptied. An entry that is no longer valid may have erased data.
+const KEPT_MAX: Duration = Duration::from_secs(60);
+/// Memory used by an entry besides the bytes of its key and its answer.
+const OVERHEAD_BYTES: usize = size_of::<Entry>() + 224;
+/// A larger answer would push out many others.
+const ANSWER_BYTES_MAX: usize = 4 << 10;
+/// The number of the field `consistency_token` in [`LookupItemResponse`].
+const TOKEN_FIELD: u32 = 4;
+
+#[derive(PartialEq, Eq, Hash)]
+struct Key<P>(RealmNumber, P);
+
+impl Equivalent<Key<ItemPlace>> for Key<&ItemPlace> {
+    fn equivalent(&self, other: &Key<ItemPlace>) -> bool {
+        self.0 == other.0 && *self.1 == other.1
+    }
+}
+
+struct Entry {
+    /// An encoded response, without an account and a consistency token.
+    answer: Vec<u8>,
+    end: Option<Millis>,
+    rows: Footprint,
+    realm: Stamp,
+    bytes: usize,
+}
+
+#[derive(Clone)]
+struct Weight;
+
+impl Weighter<Key<ItemPlace>, Arc<Entry>> for Weight {
+    fn weight(&self, _: &Key<ItemPlace>, entry: &Arc<Entry>) -> u64 {
+        entry.bytes as u64
+    }
+}
+
+/// The answers to recent lookups.
+pub struct Lookups(Cache<Key<ItemPlace>, Arc<Entry>, Weight>);
+
+impl Lookups {
+    /// A cache of about this size.
+    pub(crate) fn new(bytes: usize) -> Self {
+        Lookups(Cache::with_weighter(
+            bytes / (3 * OVERHEAD_BYTES),
+            bytes as u64,
+            Weight,
+        ))
+    }
+
+    /// The encoded answer that these rows would give when the log clock shows `clock`, with this
+    /// consistency token, and when its item expires. `None`: it is not known.
+    pub fn get(
+        &self,
+        fresh: &FreshRows<'_>,
+        place: &ItemPlace,
+        clock: Millis,
+        token: &Bytes,
+    ) -> Option<(Bytes, Option<Millis>)> {
+        let entry = self.0.get(&Key(fresh.realm().number, place))?;
+        let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
+            && (entry.realm == fresh.realm_stamp() || planted!("lookup-outlives-its-realm"))
+            && (entry.end.is_none_or(|end| clock < end) || planted!("lookup-outlives-its-item"));
+        // Simulated stores are so small that no entry would ever be pushed out.
+        if !is_valid || unlucky!("lookups.entry-was-pushed-out") {
+            return None;
+        }
+        reached!("lookups.answer-was-known");
+        let mut answer =
+            Vec::with_capacity(entry.answer.len() + encoding::bytes::encoded_len(TOKEN_FIELD, token));
+        answer.extend_from_slice(&entry.answer);
+        encoding::bytes::encode(TOKEN_FIELD, token, &mut answer);
+        Some((answer.into(), entry.end))
+    }
+
+    /// Keeps an answer that was made from nothing but the realm and `rows`, and holds until `end`.
+    pub fn put(
+        &self,
+        fresh: &FreshRows<'_>,
+        place: &ItemPlace,
+        answer: &LookupItemResponse,
+        end: Option<Millis>,
+        rows: Footprint,
+    ) {
+        let bytes = answer.encoded_len();
+        if bytes > ANSWER_BYTES_MAX {
+            return;
+        }
+        let entry = Entry {
+            answer: answer.encode_to_vec(),
+            end,
+            rows,
+            realm: fresh.realm_stamp(),
+            bytes: OVERHEAD_BYTES + place.collection.len() + place.key.len() + bytes,
+        };
+        self.0
+            .insert(Key(fresh.realm().number, place.clone()), Arc::new(entry));
+    }
+}
+
+/// Empties the cache regularly, as long as the node runs.
+pub async fn expire(shard: Arc<Shard>) {
+    loop {
+        tokio::time::sleep(KEPT_MAX).await;
+        // One by one, because freeing a large cache at once would stop all lookups.
+        for _ in shard.lookups.0.drain() {
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+}
