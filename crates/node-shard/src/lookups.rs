@@ -23,6 +23,8 @@ use crate::rows::FreshRows;
 
 /// How often the cache is emptied. An entry that is no longer valid may have erased data.
 const KEPT_MAX: Duration = Duration::from_secs(60);
+/// How many entries are freed before other tasks get a turn.
+const FREED_TOGETHER: usize = 128;
 /// Memory used by an entry besides the bytes of its key and its answer.
 const OVERHEAD_BYTES: usize = size_of::<Entry>() + 224;
 /// A larger answer would push out many others.
@@ -82,7 +84,7 @@ impl Lookups {
         let entry = self.0.get(&Key(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
             && (entry.realm == fresh.realm_stamp() || planted!("lookup-outlives-its-realm"))
-            && (entry.end.is_none_or(|end| clock < end) || planted!("lookup-outlives-its-item"));
+            && entry.end.is_none_or(|end| clock < end);
         // Simulated stores are so small that no entry would ever be pushed out.
         if !is_valid || unlucky!("lookups.entry-was-pushed-out") {
             return None;
@@ -110,7 +112,7 @@ impl Lookups {
         }
         let entry = Entry {
             answer: answer.encode_to_vec(),
-            end,
+            end: end.filter(|_| !planted!("lookup-outlives-its-item")),
             rows,
             realm: fresh.realm_stamp(),
             bytes: OVERHEAD_BYTES + place.collection.len() + place.key.len() + bytes,
@@ -124,9 +126,10 @@ impl Lookups {
 pub async fn expire(shard: Arc<Shard>) {
     loop {
         tokio::time::sleep(KEPT_MAX).await;
-        // One by one, because freeing a large cache at once would stop all lookups.
-        for _ in shard.lookups.0.drain() {
-            tokio::task::coop::consume_budget().await;
+        // In steps, because freeing a large cache at once would stop all lookups.
+        let mut entries = shard.lookups.0.drain();
+        while entries.by_ref().take(FREED_TOGETHER).count() > 0 {
+            tokio::task::yield_now().await;
         }
     }
 }

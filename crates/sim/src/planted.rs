@@ -85,7 +85,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the cached answer to a lookup by key is used although all sessions of its realm have ended",
         caught_by: "sessions",
         needs: "two checks of a session through one node, and the end of the realm's sessions between them",
-        scenario: None,
+        scenario: Some("sessions-that-end"),
         within: 100,
     },
     Planted {
@@ -93,7 +93,7 @@ pub const PLANTED: &[Planted] = &[
         what: "the cached answer to a lookup by key is used although its item has expired",
         caught_by: "items",
         needs: "two lookups of a key through one node, and its expiry between them",
-        scenario: None,
+        scenario: Some("items-that-expire"),
         within: 100,
     },
     Planted {

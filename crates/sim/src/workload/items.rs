@@ -120,6 +120,11 @@ fn note(recorder: &Recorder, pair: &Pair, invoked: u64, call: ItemCall, answer: 
     });
 }
 
+/// A client waits this long at most for an item to expire.
+const EXPIRES_SOON: Duration = Duration::from_secs(1);
+/// Long enough for a write, and too short for writes to invalidate every cached answer.
+const MOMENT: Duration = Duration::from_millis(80);
+
 /// A client that works on a pair.
 #[derive(Clone)]
 struct Service {
@@ -161,7 +166,8 @@ impl Service {
                     let call = self.change_of_realm(side);
                     Box::pin(self.change(&[call])).await?;
                 }
-                0..=6 => Box::pin(self.read(side)).await,
+                0..=5 => Box::pin(self.read(side)).await,
+                6 => Box::pin(self.put_and_look_up(side)).await?,
                 7 => {
                     let batch = [side, 0].map(|side| self.transaction(side));
                     Box::pin(self.change(&batch)).await?;
@@ -381,14 +387,43 @@ impl Service {
             }
             8..=10 => {
                 let place = self.place(side, &UNIQUE);
-                (
-                    ItemCall::Read(None, vec![place, place.twin()]),
-                    self.pair.lookup(place).await,
-                )
+                return Box::pin(self.look_up(place)).await;
             }
             _ => return self.list(place).await,
         };
         self.note_read(invoked, call, calls::known(result));
+    }
+
+    /// Other lookups rarely find an item, so few of their answers are cached.
+    async fn put_and_look_up(&mut self, side: Side) -> Option<()> {
+        let place = self.place(side, &UNIQUE);
+        let put = ItemCall::Put(Writes {
+            conditions: Vec::new(),
+            values: vec![(place, Some(self.value()))],
+            ttl_ms: self.ttl_ms(place),
+        });
+        self.change(&[put]).await?;
+        self.look_up(place).await;
+        Some(())
+    }
+
+    /// Looks up a key. If its item expires soon, does so again just before and just after that.
+    async fn look_up(&mut self, place: Place) {
+        loop {
+            let (invoked, result) = (now(), self.pair.lookup(place).await);
+            let expire_ms = match &result {
+                Ok(ItemAnswer::Items(items)) => items.iter().find_map(|(_, item)| item.expire_ms),
+                _ => None,
+            };
+            let call = ItemCall::Read(None, vec![place, place.twin()]);
+            self.note_read(invoked, call, calls::known(result));
+            let now = Duration::from_nanos(now());
+            match expire_ms.and_then(|time| Duration::from_millis(time).checked_sub(now)) {
+                Some(left) if left < MOMENT => sleep(left + MOMENT).await,
+                Some(left) if left < EXPIRES_SOON => sleep(left.saturating_sub(MOMENT / 2)).await,
+                _ => return,
+            }
+        }
     }
 
     /// Lists the place's collection or all of them. Each page is a read of the keys that it spans.

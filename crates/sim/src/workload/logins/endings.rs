@@ -75,7 +75,9 @@ impl Person {
             10 => Box::pin(self.revoke_and_add(side, kept)).await,
             11 => Box::pin(self.end_sessions(side)).await,
             12 | 13 => Box::pin(self.link_and_unlink(side)).await,
-            14 if self.pair.may_end_realm && self.dice.percent(30) => Box::pin(self.end_realm()).await,
+            14 if self.pair.may_end_realm && self.dice.percent(30) => {
+                Box::pin(self.end_realm(side, kept)).await
+            }
             _ => Box::pin(self.lift_restrictions(side)).await,
         }
     }
@@ -147,7 +149,12 @@ impl Person {
         self.note_ending(side, invoked, "EndSessions", &answer)
     }
 
-    async fn end_realm(&mut self) -> Option<()> {
+    /// Checks a session before and after, because this ending writes none of the session's rows.
+    async fn end_realm(&mut self, side: Side, session: Option<String>) -> Option<()> {
+        let id = self.pair.account(side);
+        if let Some(key) = &session {
+            Box::pin(self.sessions.look_up(&id, key)).await;
+        }
         let request = v1::EndRealmSessionsRequest {
             name: REALM.into(),
             confirm: REALM.trim_start_matches("realms/").into(),
@@ -157,6 +164,9 @@ impl Person {
         let answer = self.client.end_realm_sessions(request, &self.options).await;
         self.sessions
             .note_ending("", invoked, "EndRealmSessions", Ends::All, &answer);
+        if let Some(key) = &session {
+            Box::pin(self.sessions.look_up(&id, key)).await;
+        }
         answer.ok().map(drop)
     }
 
