@@ -105,7 +105,15 @@ impl Connector {
 #[cfg(not(madsim))]
 pub(crate) fn could_not_connect(status: &Status) -> bool {
     let mut causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
-    causes.any(|error| error.is::<tonic::ConnectError>())
+    causes.any(|error| error.is::<tonic::ConnectError>() || is_connect_timeout(error))
+}
+
+/// tonic's `ConnectError` misses its own timeout for connecting, which a frozen node causes in the
+/// TLS handshake. No other I/O error of a connection comes from a timer.
+#[cfg(not(madsim))]
+fn is_connect_timeout(error: &(dyn std::error::Error + 'static)) -> bool {
+    let inner = error.downcast_ref().and_then(std::io::Error::get_ref);
+    inner.is_some_and(<dyn std::error::Error + Send + Sync>::is::<tokio::time::error::Elapsed>)
 }
 
 /// The simulator's errors have no cause. It uses this message only if a connection cannot be

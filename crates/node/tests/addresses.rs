@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_client::{CallOptions, Client, ClientConfig, ClientError};
+use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, TlsOptions};
 use holdfast_wire::v1;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
@@ -73,6 +73,24 @@ async fn an_advertised_address_that_is_silent_or_of_another_cluster_costs_no_att
         }
         assert_eq!((accounts(&real).await, accounts(&foreign).await), (10, 0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_whose_handshake_never_ends_had_no_effect() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let authority = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let config = ClientConfig {
+        endpoints: vec![silent.local_addr().unwrap().to_string()],
+        tls: Some(TlsOptions {
+            ca_pem: authority.cert.pem().into(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let error = sign_up(&Client::connect(config).unwrap(), "ann", 1)
+        .await
+        .unwrap_err();
+    assert!(error.had_no_effect(), "{error:?}");
 }
 
 #[tokio::test(start_paused = true)]
