@@ -156,11 +156,16 @@ impl<M: PointRead> Reads<'_, '_, M> {
         // Each call may keep a few rows in any case, so that large answers cannot harm it.
         let large = readings.iter().map(Reading::bytes);
         let kept = large.filter(|bytes| *bytes > SMALL_DRAFT_BYTES).sum();
-        let mut readings = readings.into_iter();
         // Not all at once, because each row may have a MiB.
-        for misses in misses.chunks(TOGETHER) {
-            let readings = readings.by_ref().take(misses.len()).collect();
-            self.fetch(on, misses, readings, kept).await;
+        while !misses.is_empty() {
+            let next = ..misses.len().min(TOGETHER);
+            self.fetch(
+                on,
+                misses.drain(next).collect(),
+                readings.drain(next).collect(),
+                kept,
+            )
+            .await;
         }
     }
 
@@ -168,7 +173,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
     async fn fetch(
         &mut self,
         on: &Source<'_>,
-        misses: &[Miss<M::Query>],
+        misses: Vec<Miss<M::Query>>,
         mut readings: Vec<ReadingOf<M::Query>>,
         kept: usize,
     ) {
@@ -176,7 +181,7 @@ impl<M: PointRead> Reads<'_, '_, M> {
         let fetched = on.fresh.fetch(&mut readings, kept, read).await;
         let fetched = self.frame.check_roles().await.and(fetched);
         let mut overdue = on.fresh.overdue();
-        for (miss, reading) in misses.iter().zip(readings) {
+        for (miss, reading) in misses.into_iter().zip(readings) {
             let found = fetched.clone().and_then(|()| on.finish(&miss.query, reading));
             if self.end(on, miss.at, found, overdue) {
                 tokio::task::yield_now().await;
