@@ -54,6 +54,10 @@ impl Counts {
         self.0[0]
     }
 
+    fn rows_written(&self) -> f64 {
+        self.0[3]
+    }
+
     fn of_dump(dump: &str) -> Result<Self> {
         let (mut counts, mut column) = (Counts::default(), None);
         for line in dump.lines() {
@@ -115,13 +119,19 @@ impl Profile {
             .fold(Counts::default(), |sum, (counts, _)| sum + *counts)
     }
 
-    /// Takes the counts of each node that has fewer instructions in `other`.
-    pub(crate) fn improve(&mut self, other: Profile) {
-        for (best, new) in self.0.iter_mut().zip(other.0) {
-            if new.0.instructions() < best.0.instructions() {
-                *best = new;
-            }
-        }
+    /// The window of each node with the fewest instructions, among those with its usual number of
+    /// written rows. The others have an entry too many, or ended before the node had applied all.
+    pub(crate) fn cheapest(windows: &[Profile]) -> Self {
+        let of_node = |node: usize| {
+            let mut all: Vec<_> = windows.iter().map(|window| &window.0[node]).collect();
+            all.sort_by(|a, b| a.0.rows_written().total_cmp(&b.0.rows_written()));
+            let usual = all.get(all.len() / 2)?.0.rows_written();
+            all.retain(|one| one.0.rows_written().total_cmp(&usual).is_eq());
+            all.sort_by(|a, b| a.0.instructions().total_cmp(&b.0.instructions()));
+            all.first().copied().cloned()
+        };
+        let nodes = windows.first().map_or(0, |window| window.0.len());
+        Profile((0..nodes).filter_map(of_node).collect())
     }
 
     /// Writes a file for each node. The first is the leader's, if that was counted.
@@ -214,6 +224,18 @@ mod tests {
                     totals: 800\n";
         let profile = Profile::of(vec![dump.into(), dump.into()], 4).unwrap();
         assert_eq!(profile.counts(), Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
+    }
+
+    #[test]
+    fn a_window_that_has_missed_a_row_does_not_count() {
+        let window = |(instructions, rows)| {
+            Profile(vec![(Counts([instructions, 0.0, 0.0, rows, 0.0]), String::new())])
+        };
+        let windows = [(50.0, 5.0), (95.0, 6.0), (90.0, 6.0), (99.0, 6.0), (120.0, 7.0)].map(window);
+        assert_eq!(
+            Profile::cheapest(&windows).counts(),
+            Counts([90.0, 0.0, 0.0, 6.0, 0.0])
+        );
     }
 
     #[test]

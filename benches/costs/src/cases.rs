@@ -127,11 +127,11 @@ impl Case {
         } else {
             sends * size
         };
-        let mut cheapest = window(&cluster.nodes[nodes.clone()], units, send(sends)).await?;
-        for _ in 1..windows {
-            cheapest.improve(window(&cluster.nodes[nodes.clone()], units, send(sends)).await?);
+        let mut all = Vec::new();
+        for _ in 0..windows {
+            all.push(window(&cluster.nodes[nodes.clone()], units, send(sends)).await?);
         }
-        Ok(cheapest)
+        Ok(Profile::cheapest(&all))
     }
 
     async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Counts what a call costs. `cargo xtask bench costs` builds and starts this program.
 //!
-//! Timing varies by a third on shared machines, which hides most gains and regressions. Counts do
-//! not vary. So three real nodes run under Callgrind, get fixed calls in fixed batches, and are
+//! Timing varies by a third on shared machines, which hides most gains and regressions. Counts
+//! vary far less. So three real nodes run under Callgrind, get fixed calls in fixed batches, and are
 //! counted from the bytes of a request to the bytes of its response.
 //!
 //! | module | what it does |
@@ -37,7 +37,7 @@ struct Options {
     /// The program to count.
     #[arg(long)]
     holdfast: PathBuf,
-    /// The stored counts. The command fails if a count has grown by more than 5 %.
+    /// The stored counts. The command fails if a count that it judges has grown by more than 5 %.
     #[arg(long)]
     stored: PathBuf,
     /// Replace the stored counts, instead of comparing with them.

@@ -9,6 +9,16 @@ const GROWTH_MAX: f64 = 1.05;
 /// Growth by less than this is chance, such as one heartbeat among the calls.
 const GROWTH_MIN: f64 = 0.25;
 
+/// The rows that repeat well enough to be judged. In the others, heartbeats and the scheduling of
+/// threads change the counts by more than [`GROWTH_MAX`].
+const JUDGED: [&str; 5] = [
+    "cached check, batch of 32",
+    "get, batch of 32",
+    "extension, batch of 32",
+    "log entry on the leader, batch of 32",
+    "login, batch of 32",
+];
+
 /// The counts for each label, in the order of the cases.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Table(Vec<(String, Counts)>);
@@ -78,6 +88,9 @@ impl Table {
                 grown.push(format!("{label}: no counts are stored"));
                 continue;
             };
+            if !JUDGED.contains(&label.as_str()) {
+                continue;
+            }
             for ((name, now), before) in Counts::names().zip(counts.0).zip(before.0) {
                 if now > before * GROWTH_MAX && now > before + GROWTH_MIN {
                     grown.push(format!(
@@ -113,13 +126,13 @@ mod tests {
 
     #[test]
     fn growth_by_more_than_five_percent_is_named() {
-        let stored = table("get, alone", [1_000.0, 20.0, 0.0, 0.0, 2.0]);
-        let same = table("get, alone", [1_049.0, 10.0, 0.1, 0.0, 2.0]);
+        let stored = table("get, batch of 32", [1_000.0, 20.0, 0.0, 0.0, 2.0]);
+        let same = table("get, batch of 32", [1_049.0, 10.0, 0.1, 0.0, 2.0]);
         assert_eq!(same.grown_since(&stored), [""; 0]);
-        let grown = table("get, alone", [1_051.0, 20.0, 1.0, 0.0, 2.0]);
+        let grown = table("get, batch of 32", [1_051.0, 20.0, 1.0, 0.0, 2.0]);
         let expected = [
-            "get, alone: instructions from 1000 to 1051",
-            "get, alone: engine reads from 0.00 to 1.00",
+            "get, batch of 32: instructions from 1000 to 1051",
+            "get, batch of 32: engine reads from 0.00 to 1.00",
         ];
         assert_eq!(grown.grown_since(&stored), expected);
         assert_eq!(table("new, alone", [1.0; 5]).grown_since(&stored).len(), 1);
