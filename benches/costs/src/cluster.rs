@@ -15,7 +15,8 @@ use crate::callgrind::Callgrind;
 use crate::calls::Connection;
 
 /// One worker thread, because idle workers steal and spin by chance. Rare heartbeats, because
-/// Callgrind makes a node fifty times slower. Enough memory that nothing is flushed while it counts.
+/// Callgrind makes a node fifty times slower. Enough memory that nothing is flushed while it
+/// counts.
 const SETTINGS: &str = "
 [limits]
 memory_budget_mib = 2048

@@ -1,8 +1,8 @@
 //! Counts what a call costs. `cargo xtask bench costs` builds and starts this program.
 //!
 //! Timing varies by a third on shared machines, which hides most gains and regressions. Counts
-//! vary far less. So three real nodes run under Callgrind, get fixed calls in fixed batches, and are
-//! counted from the bytes of a request to the bytes of its response.
+//! vary far less. So three real nodes run under Callgrind, get fixed calls in fixed batches, and
+//! are counted from the bytes of a request to the bytes of its response.
 //!
 //! | module | what it does |
 //! |---|---|

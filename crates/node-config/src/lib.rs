@@ -339,8 +339,8 @@ impl LimitsSection {
         self.cache_bytes() / 8
     }
 
-    /// A row from these caches costs a tenth of one from the engine's. They get a quarter of a large
-    /// budget, and of a small one enough for the sessions in use.
+    /// A row from these caches costs a tenth of one from the engine's. They get a quarter of a
+    /// large budget, and of a small one enough for the sessions in use.
     fn cache_bytes(&self) -> usize {
         let budget = self.budget_bytes();
         (budget.saturating_sub(192 << 20) / 4).max((budget / 6).min(32 << 20))

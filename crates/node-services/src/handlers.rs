@@ -18,8 +18,9 @@ use super::frame::{Answer, Frame};
 use crate::leader_reads::{self, Read};
 use crate::point_reads::{self, PointRead, Ready};
 
-/// Declares handlers in the `impl` of a service: `read list_items(ListItemsRequest);`, the same with
-/// `point_read`, or `mutate put_item(PutItemRequest), check;` with the function that checks the request's form.
+/// Declares handlers in the `impl` of a service: `read list_items(ListItemsRequest);`, the same
+/// with `point_read`, or `mutate put_item(PutItemRequest), check;` with the function that checks
+/// the request's form.
 ///
 /// They have the signature that `async_trait` gives. They are not `async`, because the compiler
 /// would prove for each one again that the whole node is `Sync`.

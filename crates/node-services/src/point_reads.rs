@@ -190,7 +190,8 @@ impl<M: PointRead> Reads<'_, '_, M> {
         }
     }
 
-    /// Answers a call, unless what it has found ended by `overdue`. Returns what the [`Reply`] says.
+    /// Answers a call, unless what it has found ended by `overdue`. Returns what the [`Reply`]
+    /// says.
     fn end(
         &mut self,
         on: &Source<'_>,

@@ -82,7 +82,7 @@ async fn a_write_whose_handshake_never_ends_had_no_effect() {
     let config = ClientConfig {
         endpoints: vec![silent.local_addr().unwrap().to_string()],
         tls: Some(TlsOptions {
-            ca_pem: authority.cert.pem().into(),
+            ca_pem: authority.cert.pem(),
             ..Default::default()
         }),
         ..Default::default()

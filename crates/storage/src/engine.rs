@@ -240,8 +240,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// A failure is final: every later call fails with [`EngineError::Stopped`].
     async fn sync(&self) -> Result<Seq, EngineError>;
 
-    /// [Writes](Engine::write) a batch, calls `written`, and [syncs](Engine::sync). An engine with a
-    /// thread for syncs does all three there, which saves a hand-over. Other writes and reads do
+    /// [Writes](Engine::write) a batch, calls `written`, and [syncs](Engine::sync). An engine with
+    /// a thread for syncs does all three there, which saves a hand-over. Other writes and reads do
     /// not wait for that thread. If the write fails, `written` is not called.
     async fn write_and_sync(&self, batch: Batch, written: Written) -> Result<Seq, EngineError> {
         self.write(batch)?;

@@ -122,7 +122,8 @@ struct Exchange<'r> {
 }
 
 impl Exchange<'_> {
-    /// Fails with the error of the calls that have no answer, or with `None` to have them sent alone.
+    /// Fails with the error of the calls that have no answer, or with `None` to have them sent
+    /// alone.
     async fn run(&mut self, target: Target, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
         let (route, parties) = (self.route, self.route.endpoints.parties());
         if route.lacks_batches(&target.address) {

@@ -17,7 +17,8 @@ use super::exchange::{Route, Waiting};
 /// How many batches may be without an answer. With two, the node works on one while the client
 /// reads the answers of the other.
 const SLOTS: usize = 2;
-/// How long a batch keeps its slot at most, because its node may be frozen. So no call waits longer.
+/// How long a batch keeps its slot at most, because its node may be frozen. So no call waits
+/// longer.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
 
 pub(super) struct Lane {

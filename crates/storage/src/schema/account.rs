@@ -39,7 +39,8 @@ pub struct AccountKey {
 /// this slot.
 pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
-        /// A request needs the keys of many rows of one account, so each thread keeps the last slot.
+        /// A request needs the keys of many rows of one account, so each thread keeps the last
+        /// slot.
         static LAST: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
     }
     LAST.with_borrow_mut(|(key, known, slot)| {
