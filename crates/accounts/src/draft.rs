@@ -20,6 +20,9 @@ use crate::{
 
 pub(crate) use losses::Loser;
 
+/// Most plans read no more rows than this.
+const USUAL_ROWS: usize = 8;
+
 /// Why an operation ends without an effect.
 pub(crate) enum Stop<E> {
     Refused(Refusal),
@@ -143,7 +146,7 @@ impl<'a, V: View> Draft<'a, V> {
             ctx,
             request,
             check: Check::new(ctx),
-            guards: Vec::new(),
+            guards: Vec::with_capacity(USUAL_ROWS),
             writes: Vec::new(),
             losses: Vec::new(),
             credentials_read: BTreeMap::new(),

@@ -116,7 +116,11 @@ impl Default for Tasks {
 impl Tasks {
     /// Counts a task until the guard is dropped.
     pub fn enter(&self) -> TaskGuard {
-        self.running.send_modify(|running| *running += 1);
+        // Others wait only for the last task to end, so nobody is woken here.
+        self.running.send_if_modified(|running| {
+            *running += 1;
+            false
+        });
         TaskGuard {
             running: self.running.clone(),
         }
@@ -150,7 +154,10 @@ impl Tasks {
 
 impl Drop for TaskGuard {
     fn drop(&mut self) {
-        self.running.send_modify(|running| *running -= 1);
+        self.running.send_if_modified(|running| {
+            *running -= 1;
+            *running == 0
+        });
     }
 }
 

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::Footprint;
 use holdfast_types::{ItemPlace, Millis, RealmNumber, Stamp};
 use holdfast_wire::v1::LookupItemResponse;
 use prost::{Message, encoding};
-use quick_cache::sync::Cache;
+use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{Equivalent, Weighter};
 
 use crate::Shard;
@@ -60,15 +61,18 @@ impl Weighter<Key<ItemPlace>, Arc<Entry>> for Weight {
 }
 
 /// The answers to recent lookups.
-pub struct Lookups(Cache<Key<ItemPlace>, Arc<Entry>, Weight>);
+pub struct Lookups(Cache<Key<ItemPlace>, Arc<Entry>, Weight, RandomState>);
 
 impl Lookups {
     /// A cache of about this size.
     pub(crate) fn new(bytes: usize) -> Self {
-        Lookups(Cache::with_weighter(
-            bytes / (3 * OVERHEAD_BYTES),
+        let (expected, hasher) = (bytes / (3 * OVERHEAD_BYTES), RandomState::default());
+        Lookups(Cache::with(
+            expected,
             bytes as u64,
             Weight,
+            hasher,
+            DefaultLifecycle::default(),
         ))
     }
 

@@ -12,13 +12,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use holdfast_types::Family;
 use parking_lot::RwLock;
 
 use crate::engine::{AtOnce, Direction, EngineError, Row, View};
 
 /// Values by key. `None`: there is no row.
-type Values = HashMap<Bytes, Option<Bytes>>;
+type Values = HashMap<Bytes, Option<Bytes>, RandomState>;
 
 /// The changes of one log entry: for each row, the new value as it will be stored, or `None` if the
 /// entry deletes the row.

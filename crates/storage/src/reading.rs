@@ -22,7 +22,7 @@ use crate::engine::{AtOnce, Direction, EngineError, Footprint, Row, View};
 pub const TOGETHER: usize = 32;
 
 /// Most computations read no more rows than this.
-const USUAL_ROWS: usize = 8;
+pub(crate) const USUAL_ROWS: usize = 8;
 
 /// What to expect of a row that needs a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //! [`RequestId`] check the format, so that all other code can rely on it.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -88,15 +89,15 @@ pub struct RealmNumber(pub u32);
 /// others in lower case (RFC 9562, 4). If no account has the UUID as the caller spells it, its
 /// [other spellings](Self::other_spellings) are tried.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct AccountId(String);
+pub struct AccountId(Arc<str>);
 
 impl AccountId {
     /// The longest id, in bytes.
     pub const MAX_LEN: usize = 63;
 
     /// Checks and wraps an account id.
-    pub fn new(id: impl Into<String>) -> Result<Self, InvalidName> {
-        let id = id.into();
+    pub fn new(id: impl AsRef<str>) -> Result<Self, InvalidName> {
+        let id = id.as_ref();
         if id.is_empty() || id.len() > Self::MAX_LEN {
             return Err(invalid(format!(
                 "an account id must have 1 to {} bytes, but this one has {}",
@@ -112,7 +113,7 @@ impl AccountId {
                 "an account id must be printable ASCII without space, '/', '%', '?' and '#'",
             )),
             None if id == "-" || id == "." || id == ".." => Err(invalid("this account id is reserved")),
-            None => Ok(AccountId(id)),
+            None => Ok(AccountId(id.into())),
         }
     }
 
@@ -123,16 +124,14 @@ impl AccountId {
 
     /// Whether this is [`Self::realm`].
     pub fn is_realm(&self) -> bool {
-        self.0 == "-"
+        self.as_str() == "-"
     }
 
     /// Checks and wraps the id of an owner of items: an account, or [the realm](Self::realm).
-    pub fn of_owner(id: impl Into<String>) -> Result<Self, InvalidName> {
-        let owner = AccountId(id.into());
-        if owner.is_realm() {
-            Ok(owner)
-        } else {
-            Self::new(owner.0)
+    pub fn of_owner(id: impl AsRef<str>) -> Result<Self, InvalidName> {
+        match id.as_ref() {
+            "-" => Ok(Self::realm()),
+            id => Self::new(id),
         }
     }
 
@@ -147,7 +146,12 @@ impl AccountId {
         hasher.update(caller.as_str().as_bytes());
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-        AccountId(uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string())
+        AccountId(
+            uuid::Builder::from_custom_bytes(bytes)
+                .into_uuid()
+                .to_string()
+                .into(),
+        )
     }
 
     /// The lower-case and upper-case spellings of this UUID, without the current one. Empty if the
@@ -165,10 +169,13 @@ impl AccountId {
             return Vec::new();
         };
         let lower = self.0.to_ascii_lowercase();
-        if lower == self.0 && uuid.get_version_num() == 8 {
+        if lower == *self.0 && uuid.get_version_num() == 8 {
             return Vec::new();
         }
-        let mut spellings = vec![AccountId(self.0.to_ascii_uppercase()), AccountId(lower)];
+        let mut spellings = vec![
+            AccountId(self.0.to_ascii_uppercase().into()),
+            AccountId(lower.into()),
+        ];
         spellings.dedup();
         spellings.retain(|spelling| spelling != self);
         spellings
@@ -183,7 +190,7 @@ impl AccountId {
         let leads_here = |other: &AccountId| other.other_spellings().contains(self);
         match self.other_spellings().iter().all(leads_here) {
             true => self.clone(),
-            false => AccountId(self.0.to_ascii_lowercase()),
+            false => AccountId(self.0.to_ascii_lowercase().into()),
         }
     }
 

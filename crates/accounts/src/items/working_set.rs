@@ -21,7 +21,8 @@ const REST_MS_PER_ITEM: u64 = 10;
 /// The rows of items that a plan has read, as it leaves them so far.
 #[derive(Default)]
 pub(crate) struct WorkingSet {
-    accounts: BTreeMap<AccountId, Opened>,
+    /// Boxed, because a node of the map has room for eleven, and most plans open one.
+    accounts: BTreeMap<AccountId, Box<Opened>>,
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
     held_bytes: u64,
@@ -65,7 +66,7 @@ impl<V: View> Draft<'_, V> {
                 is_changed: false,
                 changes: Vec::new(),
             };
-            self.working_set.accounts.insert(id.clone(), opened);
+            self.working_set.accounts.insert(id.clone(), Box::new(opened));
         }
         Ok(self.working_set.accounts[id].account.as_ref())
     }
@@ -100,7 +101,7 @@ impl<V: View> Draft<'_, V> {
     pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
         let Opened {
             stored, inventory, ..
-        } = &self.working_set.accounts[id];
+        } = &*self.working_set.accounts[id];
         let count = |inventory: &Inventory| {
             inventory
                 .collections
@@ -177,7 +178,7 @@ impl<V: View> Draft<'_, V> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
         let Opened {
             account, inventory, ..
-        } = &self.working_set.accounts[&key.account];
+        } = &*self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
         // Only tokens can be deleted through the survivor. Other items went with the merge itself.
         let rules = self.ctx.realm.config.collections.get(&key.place.collection);
@@ -363,7 +364,7 @@ impl<V: View> Draft<'_, V> {
         }
         let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
         changed
-            .filter_map(|(id, opened)| self.close(id, opened, after))
+            .filter_map(|(id, opened)| self.close(id, *opened, after))
             .collect()
     }
 

@@ -15,6 +15,7 @@ use super::account::{Detail, Header};
 use super::creation::Creations;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
+use crate::reading::USUAL_ROWS;
 
 /// One realm's rows in a snapshot. A request is evaluated on this view, and then its plan is
 /// encoded with it.
@@ -75,7 +76,7 @@ impl RowView {
     /// and computing a key takes hashing.
     pub fn for_a_plan(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
-            keys: Some(Mutex::default()),
+            keys: Some(Mutex::new(Vec::with_capacity(USUAL_ROWS))),
             creations: Some(Creations::at(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
             detail: Detail::Whole,
