@@ -54,6 +54,14 @@ const DEFINITIONS: &[&str] = &[
     "-DROCKSDB_RANGESYNC_PRESENT",
 ];
 
+/// Flags that the build script lacks. With the first, GCC may inline functions although it compiles
+/// position-independent code. The others remove per-thread counters that Holdfast never reads.
+const TUNING: &[&str] = &[
+    "-fno-semantic-interposition",
+    "-DNPERF_CONTEXT",
+    "-DNIOSTATS_CONTEXT",
+];
+
 /// Directories of RocksDB that are not compiled, because its C interface needs nothing from them.
 /// If a new release needs one, linking fails with an undefined symbol.
 const UNUSED: &[&str] = &[
@@ -74,11 +82,11 @@ const UNUSED: &[&str] = &[
 
 /// Makes sure that cargo finds a compiled RocksDB, and compiles it if necessary.
 ///
-/// Does nothing on systems other than x86-64 Linux, or if `ROCKSDB_LIB_DIR` already names a
+/// Does nothing on systems other than x86-64 Linux, or if `ROCKSDB_LIB_DIR` names the user's own
 /// library.
 pub(crate) fn ensure() -> Result<(), Failure> {
     let usual = cfg!(all(target_os = "linux", target_arch = "x86_64"));
-    if !usual || std::env::var_os("ROCKSDB_LIB_DIR").is_some() {
+    if !usual || is_named_by_user() {
         return Ok(());
     }
     write_cargo_config(&library(AMD64)?)
@@ -87,11 +95,23 @@ pub(crate) fn ensure() -> Result<(), Failure> {
 /// The directory with the library for an architecture. It is compiled if necessary.
 pub(crate) fn library(arch: Arch) -> Result<PathBuf, Failure> {
     let sources = Sources::find(arch)?;
-    let directory = workspace::cache()?.join("rocksdb").join(sources.key()?);
+    let directory = libraries()?.join(sources.key()?);
     if !directory.join("librocksdb.a").exists() {
         sources.compile(&directory)?;
     }
     Ok(directory)
+}
+
+/// Whether the user has set `ROCKSDB_LIB_DIR`. Cargo also sets it for xtask, from the file that an
+/// earlier run has written. That library may be of another release of RocksDB, or have other flags.
+pub(crate) fn is_named_by_user() -> bool {
+    let is_ours = |named: &OsString| libraries().is_ok_and(|ours| Path::new(named).starts_with(ours));
+    std::env::var_os("ROCKSDB_LIB_DIR").is_some_and(|named| !is_ours(&named))
+}
+
+/// The directory of all libraries that were compiled on this machine.
+fn libraries() -> Result<PathBuf, Failure> {
+    Ok(workspace::cache()?.join("rocksdb"))
 }
 
 /// Writes the file that `.cargo/config.toml` includes, unless it is up to date.
@@ -140,7 +160,7 @@ impl Sources {
     }
 
     fn flags(&self) -> Vec<&str> {
-        [FLAGS, self.arch.crc_flags, DEFINITIONS].concat()
+        [FLAGS, self.arch.crc_flags, DEFINITIONS, TUNING].concat()
     }
 
     /// The name of the output directory. It is different for each release of RocksDB, compiler and

@@ -45,6 +45,9 @@ pub(crate) fn cargo() -> Command {
             command.env_remove(&name);
         }
     }
+    if !crate::rocksdb::is_named_by_user() {
+        command.env_remove("ROCKSDB_LIB_DIR");
+    }
     command
 }
 
