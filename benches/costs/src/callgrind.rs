@@ -4,6 +4,7 @@
 //! counts are numbers of calls, so the server needs no code for them, and any release can be
 //! counted.
 
+use std::collections::HashMap;
 use std::fs;
 use std::ops::{Add, Div};
 use std::path::{Path, PathBuf};
@@ -58,19 +59,53 @@ impl Counts {
         self.0[3]
     }
 
-    fn of_dump(dump: &str) -> Result<Self> {
-        let (mut counts, mut column) = (Counts::default(), None);
-        for line in dump.lines() {
-            if let Some(function) = line.strip_prefix("cfn=") {
+    fn min(self, other: Counts) -> Counts {
+        Counts(std::array::from_fn(|at| self.0[at].min(other.0[at])))
+    }
+}
+
+/// What one node has done in one window.
+pub(crate) struct Dump {
+    text: String,
+    /// For each function, its own instructions and the calls that it has made.
+    functions: HashMap<String, Counts>,
+}
+
+impl Dump {
+    fn parse(text: String) -> Result<Self> {
+        let mut functions: HashMap<String, Counts> = HashMap::new();
+        let (mut counts, mut column, mut total) = (&mut Counts::default(), None, None);
+        let mut lines = text.lines();
+        while let Some(line) = lines.next() {
+            if let Some(function) = line.strip_prefix("fn=") {
+                counts = functions.entry(function.to_owned()).or_default();
+            } else if let Some(function) = line.strip_prefix("cfn=") {
                 column = CALLS.iter().position(|(_, names)| is_among(function, names));
-            } else if let (Some(calls), Some(column)) = (line.strip_prefix("calls="), column) {
-                counts.0[1 + column] += first_number(calls)?;
+            } else if let Some(calls) = line.strip_prefix("calls=") {
+                if let Some(column) = column {
+                    counts.0[1 + column] += first_number(calls)?;
+                }
+                // The next line has the instructions of the callee.
+                lines.next();
+            } else if let Some((position, instructions)) = line.split_once(' ')
+                && position.parse::<u64>().is_ok()
+            {
+                counts.0[0] += first_number(instructions)?;
             } else if let Some(totals) = line.strip_prefix("totals: ") {
-                counts.0[0] = first_number(totals)?;
+                total = Some(first_number(totals)?);
             }
         }
-        ensure!(counts.instructions() > 0.0, "the dump has no instructions");
-        Ok(counts)
+        let dump = Dump { text, functions };
+        let sum = dump.sum().instructions();
+        ensure!(
+            total.is_some_and(|total| total.total_cmp(&sum).is_eq()),
+            "the dump's {sum} instructions are not its total"
+        );
+        Ok(dump)
+    }
+
+    fn sum(&self) -> Counts {
+        self.functions.values().copied().fold(Counts::default(), Add::add)
     }
 }
 
@@ -102,14 +137,40 @@ impl Div<usize> for Counts {
     }
 }
 
-/// The counts of some nodes, each with the dump that they are from.
+/// The dumps with the usual number of written rows, cheapest first. The others have an entry too
+/// many, or ended before the node had applied all.
+fn usual(mut dumps: Vec<&Dump>) -> Vec<&Dump> {
+    let rows = |dump: &Dump| dump.sum().rows_written() as u64;
+    dumps.sort_by_cached_key(|dump| (rows(dump), dump.sum().instructions() as u64));
+    let median = rows(dumps[dumps.len() / 2]);
+    dumps.retain(|dump| rows(dump) == median);
+    dumps
+}
+
+/// The counts of some nodes, each with its cheapest dump.
 pub(crate) struct Profile(Vec<(Counts, String)>);
 
 impl Profile {
-    /// The counts for each of `units` calls or entries.
-    pub(crate) fn of(dumps: Vec<String>, units: usize) -> Result<Self> {
-        let counted = |dump: String| Ok((Counts::of_dump(&dump)? / units, dump));
-        dumps.into_iter().map(counted).collect::<Result<_>>().map(Profile)
+    /// The counts for each of `units` calls or entries in a window. A window has a dump of each
+    /// node.
+    ///
+    /// Each function counts with its cheapest window. That leaves out the work that a node does by
+    /// the clock, even if no single window is free of it.
+    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Self {
+        let of_node = |node: usize| {
+            let dumps = usual(windows.iter().map(|window| &window[node]).collect());
+            let least = |(name, first): (&String, &Counts)| {
+                let counts = |dump: &&Dump| dump.functions.get(name).copied().unwrap_or_default();
+                dumps.iter().map(counts).fold(*first, Counts::min)
+            };
+            let sum = dumps[0]
+                .functions
+                .iter()
+                .map(least)
+                .fold(Counts::default(), Add::add);
+            (sum / units, dumps[0].text.clone())
+        };
+        Profile((0..windows.first().map_or(0, Vec::len)).map(of_node).collect())
     }
 
     /// The sum of all nodes.
@@ -117,21 +178,6 @@ impl Profile {
         self.0
             .iter()
             .fold(Counts::default(), |sum, (counts, _)| sum + *counts)
-    }
-
-    /// The window of each node with the fewest instructions, among those with its usual number of
-    /// written rows. The others have an entry too many, or ended before the node had applied all.
-    pub(crate) fn cheapest(windows: &[Profile]) -> Self {
-        let of_node = |node: usize| {
-            let mut all: Vec<_> = windows.iter().map(|window| &window.0[node]).collect();
-            all.sort_by(|a, b| a.0.rows_written().total_cmp(&b.0.rows_written()));
-            let usual = all.get(all.len() / 2)?.0.rows_written();
-            all.retain(|one| one.0.rows_written().total_cmp(&usual).is_eq());
-            all.sort_by(|a, b| a.0.instructions().total_cmp(&b.0.instructions()));
-            all.first().copied().cloned()
-        };
-        let nodes = windows.first().map_or(0, |window| window.0.len());
-        Profile((0..nodes).filter_map(of_node).collect())
     }
 
     /// Writes a file for each node. The first is the leader's, if that was counted.
@@ -163,7 +209,7 @@ impl Callgrind {
                 "--instr-atstart=no",
                 "--fair-sched=yes",
             ])
-            .args(["--compress-strings=no", "--dump-line=no", "--separate-recs=1"])
+            .args(["--compress-strings=no", "--compress-pos=no", "--separate-recs=1"])
             .arg(format!("--callgrind-out-file={}/dump", directory.display()))
             .arg(command.get_program())
             .args(command.get_args());
@@ -180,6 +226,8 @@ impl Callgrind {
     pub(crate) fn tell(all: &[&Callgrind], command: &str) -> Result<()> {
         let start = |one: &&Callgrind| {
             let mut vgdb = Command::new("vgdb");
+            // By default, it waits 100 ms for a process that sleeps.
+            vgdb.arg("--max-invoke-ms=10");
             vgdb.arg(format!("--pid={}", one.pid)).args(command.split(' '));
             vgdb.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()
         };
@@ -193,9 +241,9 @@ impl Callgrind {
     }
 
     /// What each has counted since the last `zero`.
-    pub(crate) fn dump(all: &[&Callgrind]) -> Result<Vec<String>> {
+    pub(crate) fn dump(all: &[&Callgrind]) -> Result<Vec<Dump>> {
         Self::tell(all, "dump")?;
-        all.iter().map(|one| one.take_dump()).collect()
+        all.iter().map(|one| Dump::parse(one.take_dump()?)).collect()
     }
 
     fn take_dump(&self) -> Result<String> {
@@ -218,28 +266,43 @@ mod tests {
 
     #[test]
     fn calls_from_all_callers_add_up() {
-        let dump = "events: Ir\nfn=read\n0 40\ncfn=malloc\ncalls=3 0\n0 90\n\
+        let text = "events: Ir\nfn=read\n0 40\ncfn=malloc\ncalls=3 0\n0 90\n\
                     cfn=rocksdb_get_pinned_cf\ncalls=2 0\n0 500\n\
                     fn=write\ncfn=malloc_usable_size\ncalls=9 0\n0 9\ncfn=realloc\ncalls=1 0\n0 70\n\
-                    totals: 800\n";
-        let profile = Profile::of(vec![dump.into(), dump.into()], 4).unwrap();
+                    fn=malloc\n0 760\ntotals: 800\n";
+        let dump = || Dump::parse(text.into()).unwrap();
+        let profile = Profile::of(&[vec![dump(), dump()]], 4);
         assert_eq!(profile.counts(), Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
     }
 
     #[test]
-    fn a_window_that_has_missed_a_row_does_not_count() {
-        let window = |(instructions, rows)| {
-            Profile(vec![(Counts([instructions, 0.0, 0.0, rows, 0.0]), String::new())])
+    fn background_work_does_not_count_although_each_window_has_some() {
+        let window = |(call, task): (u32, &str)| {
+            let text = format!("fn=call\n0 {call}\nfn={task}\n0 500\ntotals: {}\n", call + 500);
+            vec![Dump::parse(text).unwrap()]
         };
-        let windows = [(50.0, 5.0), (95.0, 6.0), (90.0, 6.0), (99.0, 6.0), (120.0, 7.0)].map(window);
+        let windows = [(50, "heartbeat"), (90, "gauges"), (95, "sweep")].map(window);
         assert_eq!(
-            Profile::cheapest(&windows).counts(),
+            Profile::of(&windows, 1).counts(),
+            Counts([50.0, 0.0, 0.0, 0.0, 0.0])
+        );
+    }
+
+    #[test]
+    fn a_window_that_has_missed_a_row_does_not_count() {
+        let window = |(own, rows): (u32, u32)| {
+            let puts = format!("cfn=rocksdb_writebatch_put_cf\ncalls={rows} 0\n0 1");
+            vec![Dump::parse(format!("fn=apply\n0 {own}\n{puts}\ntotals: {own}\n")).unwrap()]
+        };
+        let windows = [(50, 5), (95, 6), (90, 6), (99, 6), (120, 7)].map(window);
+        assert_eq!(
+            Profile::of(&windows, 1).counts(),
             Counts([90.0, 0.0, 0.0, 6.0, 0.0])
         );
     }
 
     #[test]
     fn a_dump_that_was_cut_short_is_refused() {
-        assert!(Profile::of(vec!["events: Ir\nfn=read\n0 40\n".into()], 1).is_err());
+        assert!(Dump::parse("events: Ir\nfn=read\n0 40\n".into()).is_err());
     }
 }

@@ -1,6 +1,8 @@
 //! Sends requests to one node. The libraries choose nodes and batches by timing, so their calls
 //! would not repeat.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use holdfast_api::methods::Rpc;
 use holdfast_client::v1::batch_service_client::BatchServiceClient;
@@ -10,6 +12,9 @@ use tonic::transport::Channel;
 
 /// The libraries send a trace with each call.
 const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
+
+/// Callgrind makes a node fifty times slower, so the usual deadlines are too short.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection to a port of a node.
 pub(crate) struct Connection(Channel);
@@ -46,6 +51,7 @@ impl Connection {
         R: Message + Default + 'static,
     {
         let mut request = tonic::Request::new(request);
+        request.set_timeout(TIMEOUT);
         request.metadata_mut().insert("traceparent", TRACEPARENT.parse()?);
         let mut grpc = tonic::client::Grpc::new(self.0.clone());
         grpc.ready().await?;
@@ -58,11 +64,14 @@ impl Connection {
             method: M::METHOD.name.to_owned(),
             request: request.encode_to_vec().into(),
             traceparent: TRACEPARENT.to_owned(),
+            timeout_ms: TIMEOUT.as_millis() as u32,
             ..v1::BatchedCall::default()
         };
         let calls = requests.iter().map(call).collect();
         let mut stub = BatchServiceClient::new(self.0.clone());
-        let mut messages = stub.batch(v1::BatchRequest { calls }).await?.into_inner();
+        let mut batch = tonic::Request::new(v1::BatchRequest { calls });
+        batch.set_timeout(TIMEOUT);
+        let mut messages = stub.batch(batch).await?.into_inner();
         let mut answers = Vec::new();
         while let Some(message) = messages.message().await? {
             answers.extend(message.answers);

@@ -1,8 +1,7 @@
 //! What is counted.
 //!
-//! A node also works by the clock: heartbeats, gauges and background tasks. That only adds to a
-//! count. So a case repeats its calls in many short *windows*, and each node's cheapest window
-//! counts.
+//! A node also works by the clock: heartbeats, gauges and background tasks. So a case repeats its
+//! calls in many short *windows*, and only the work that all of them have is counted.
 
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,13 +9,13 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
-use crate::callgrind::{Callgrind, Profile};
+use crate::callgrind::{Callgrind, Dump, Profile};
 use crate::cluster::{Cluster, Node};
 use crate::people;
 
 /// The calls in a batch.
 const BATCH: usize = 32;
-const WINDOWS: usize = 12;
+const WINDOWS: usize = 16;
 /// After a write, the followers get this long to learn of the commit. Otherwise chance would decide
 /// whether the news needs a message of its own.
 const COMMIT_NEWS: Duration = Duration::from_millis(25);
@@ -85,9 +84,7 @@ impl Case {
         let (mut rows, mut next) = (Vec::new(), self as usize * 2_500);
         for (place, nodes) in places {
             for (form, size) in [("alone".to_owned(), 1), (format!("batch of {BATCH}"), BATCH)] {
-                let profile = self
-                    .cheapest_window(cluster, nodes.clone(), size, &mut next)
-                    .await?;
+                let profile = self.profile(cluster, nodes.clone(), size, &mut next).await?;
                 rows.push((format!("{name}{place}, {form}"), profile));
             }
         }
@@ -96,7 +93,7 @@ impl Case {
     }
 
     /// `size`: the calls that are sent together. `next`: the first person whose rows are cold.
-    async fn cheapest_window(
+    async fn profile(
         self,
         cluster: &Cluster,
         nodes: Range<usize>,
@@ -107,8 +104,8 @@ impl Case {
             // Each window would find more blocks in RocksDB's cache, so there is only one.
             (Case::ColdCheck, 1) => (256, 1),
             (Case::ColdCheck, _) => (32, 1),
+            (Case::CachedCheck | Case::Get, 1) => (64, WINDOWS),
             (Case::CachedCheck | Case::Get, _) => (16, WINDOWS),
-            (Case::Login, 1) => (8, WINDOWS),
             (_, 1) => (4, WINDOWS),
             _ => (2, WINDOWS),
         };
@@ -129,9 +126,9 @@ impl Case {
         };
         let mut all = Vec::new();
         for _ in 0..windows {
-            all.push(window(&cluster.nodes[nodes.clone()], units, send(sends)).await?);
+            all.push(window(&cluster.nodes[nodes.clone()], send(sends)).await?);
         }
-        Ok(Profile::cheapest(&all))
+        Ok(Profile::of(&all, units))
     }
 
     async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {
@@ -147,12 +144,12 @@ impl Case {
     }
 }
 
-/// Counts what these nodes do during `work`, for each of `units`.
-async fn window(nodes: &[Node], units: usize, work: impl Future<Output = Result<()>>) -> Result<Profile> {
+/// Counts what these nodes do during `work`.
+async fn window(nodes: &[Node], work: impl Future<Output = Result<()>>) -> Result<Vec<Dump>> {
     let callgrinds: Vec<&Callgrind> = nodes.iter().map(|node| &node.callgrind).collect();
     Callgrind::tell(&callgrinds, "zero")?;
     work.await?;
-    Profile::of(Callgrind::dump(&callgrinds)?, units)
+    Callgrind::dump(&callgrinds)
 }
 
 /// Lets many new sessions expire at one moment, and counts from then until they are removed.
@@ -181,5 +178,6 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
         }
         Ok(())
     };
-    window(&cluster.nodes[ALL_NODES], EXPIRING, removed).await
+    let only = window(&cluster.nodes[ALL_NODES], removed).await?;
+    Ok(Profile::of(&[only], EXPIRING))
 }

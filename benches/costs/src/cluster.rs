@@ -66,16 +66,37 @@ impl Cluster {
         for node in cluster.local_nodes() {
             let own = cluster.layout.configuration(node.id, &node.data_dir(), true);
             fs::write(node.config(), format!("{own}{SETTINGS}\n{ROOT_KEY_TABLE}"))?;
-            let mut command = node.serve_command(&cluster.program);
-            node.log_output(&mut command)?;
-            cluster.processes.spawn(node.id, command)?;
         }
-        cluster.leader().await?;
+        cluster.restart().await?;
         Ok(cluster)
+    }
+
+    /// Starts the nodes at full speed, and waits until RocksDB has nothing left to do.
+    async fn restart(&mut self) -> Result<()> {
+        self.processes.kill_all();
+        for node in self.local_nodes() {
+            let mut command = node.serve_command(&self.program);
+            node.log_output(&mut command)?;
+            self.processes.spawn(node.id, command)?;
+        }
+        self.leader().await?;
+        let (began, mut busy) = (Instant::now(), Instant::now());
+        while busy.elapsed() < Duration::from_secs(2) {
+            ensure!(began.elapsed() < PATIENCE, "the nodes keep compacting");
+            for node in self.layout.founder_ids() {
+                if is_compacting(self.processes.pid(node)?)? {
+                    busy = Instant::now();
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
     }
 
     /// Afterwards all rows are in files, and all caches are empty.
     pub(crate) async fn restart_under_callgrind(&mut self) -> Result<()> {
+        // A start flushes the log. The compaction that follows must not run into the counts.
+        self.restart().await?;
         self.processes.kill_all();
         for node in self.local_nodes() {
             let directory = self.home.path().join(format!("dumps{}", node.id));
@@ -156,4 +177,16 @@ impl Cluster {
         }
         leader.context("there is no leader")
     }
+}
+
+/// Whether one of RocksDB's threads in this process is not asleep.
+fn is_compacting(pid: u32) -> Result<bool> {
+    for task in fs::read_dir(format!("/proc/{pid}/task"))? {
+        // Threads that read files end at any time.
+        let stat = fs::read_to_string(task?.path().join("stat")).unwrap_or_default();
+        if stat.contains("(rocksdb:") && !stat.contains(") S ") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
