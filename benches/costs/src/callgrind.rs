@@ -59,7 +59,8 @@ impl Counts {
         self.0[3]
     }
 
-    fn min(self, other: Counts) -> Counts {
+    /// The lower of each count.
+    pub(crate) fn min(self, other: Counts) -> Counts {
         Counts(std::array::from_fn(|at| self.0[at].min(other.0[at])))
     }
 }

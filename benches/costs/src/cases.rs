@@ -106,6 +106,8 @@ impl Case {
             (Case::ColdCheck, _) => (32, 1),
             (Case::CachedCheck | Case::Get, 1) => (64, WINDOWS),
             (Case::CachedCheck | Case::Get, _) => (16, WINDOWS),
+            // Short, so that most windows miss the entry of the audit log.
+            (Case::Login, 1) => (2, WINDOWS),
             (_, 1) => (4, WINDOWS),
             _ => (2, WINDOWS),
         };

@@ -15,12 +15,15 @@ use crate::callgrind::Callgrind;
 use crate::calls::Connection;
 
 /// One worker thread, because idle workers steal and spin by chance. Rare heartbeats, because
-/// Callgrind makes a node fifty times slower. Enough memory that nothing is flushed while it
-/// counts.
+/// Callgrind makes a node fifty times slower. So much memory and log that no snapshot is due.
+/// Each node would flush at another entry, and so have other tables.
 const SETTINGS: &str = "
 [limits]
-memory_budget_mib = 2048
+memory_budget_mib = 8192
 worker_threads = 1
+
+[history]
+log_entries = 10000000
 
 [disk]
 ballast_mib = 0

@@ -27,8 +27,12 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 
+use crate::cases::Case;
 use crate::cluster::Cluster;
 use crate::table::Table;
+
+/// How often a case is counted again before its growth is believed.
+const RECOUNTS: usize = 2;
 
 /// Counts instructions, allocations, engine reads, written rows and thread hand-overs per call.
 #[derive(Debug, Parser)]
@@ -37,7 +41,7 @@ struct Options {
     /// The program to count.
     #[arg(long)]
     holdfast: PathBuf,
-    /// The stored counts. The command fails if a count that it judges has grown by more than 5 %.
+    /// The stored counts. The command fails if a count has grown by more than 5 %.
     #[arg(long)]
     stored: PathBuf,
     /// Replace the stored counts, instead of comparing with them.
@@ -56,19 +60,47 @@ async fn main() -> Result<()> {
     let options = Options::parse();
     let is_chosen =
         |name: &str| options.only.is_empty() || options.only.iter().any(|text| name.contains(text));
-    let chosen: Vec<_> = cases::ALL
+    let mut chosen: Vec<_> = cases::ALL
         .into_iter()
         .filter(|case| is_chosen(case.name()))
         .collect();
     ensure!(!chosen.is_empty(), "no case has a name with {:?}", options.only);
 
+    let mut table = Table::default();
+    count(&options, &chosen, &mut table).await?;
+    let path = options.stored.display();
+    if options.record {
+        print!("{}", table.beside(&Table::default()));
+        return fs::write(&options.stored, table.to_csv()).with_context(|| format!("cannot write {path}"));
+    }
+    let stored = fs::read_to_string(&options.stored).with_context(|| format!("cannot read {path}"))?;
+    let stored = Table::from_csv(&stored).with_context(|| format!("cannot read {path}"))?;
+    // Chance only adds to a count, so a case that seems to have grown gets more tries.
+    for _ in 0..RECOUNTS {
+        let grown = table.grown_since(&stored);
+        chosen.retain(|case| grown.iter().any(|text| text.starts_with(case.name())));
+        if !chosen.is_empty() {
+            count(&options, &chosen, &mut table).await?;
+        }
+    }
+    print!("{}", table.beside(&stored));
+    let grown = table.grown_since(&stored);
+    ensure!(
+        grown.is_empty(),
+        "these counts have grown by more than 5 %:\n  {}\nIf that is intended, run this command with --record.",
+        grown.join("\n  ")
+    );
+    Ok(())
+}
+
+/// Counts these cases on a new cluster.
+async fn count(options: &Options, cases: &[Case], table: &mut Table) -> Result<()> {
     let mut cluster = Cluster::start(&options.holdfast).await?;
     eprintln!("Storing {} accounts, each with a session ...", people::ACCOUNTS);
     people::store(&cluster.client()?).await?;
     eprintln!("Restarting the nodes under Callgrind ...");
     cluster.restart_under_callgrind().await?;
-    let mut table = Table::default();
-    for case in chosen {
+    for case in cases {
         eprintln!("Counting: {} ...", case.name());
         for (label, profile) in case.count(&cluster).await? {
             if let Some(directory) = &options.profiles {
@@ -77,19 +109,5 @@ async fn main() -> Result<()> {
             table.add(label, profile.counts());
         }
     }
-    let path = options.stored.display();
-    if options.record {
-        print!("{}", table.beside(&Table::default()));
-        return fs::write(&options.stored, table.to_csv()).with_context(|| format!("cannot write {path}"));
-    }
-    let stored = fs::read_to_string(&options.stored).with_context(|| format!("cannot read {path}"))?;
-    let stored = Table::from_csv(&stored).with_context(|| format!("cannot read {path}"))?;
-    print!("{}", table.beside(&stored));
-    let grown = table.grown_since(&stored);
-    ensure!(
-        grown.is_empty(),
-        "these counts have grown by more than 5 %:\n  {}\nIf that is intended, run this command with --record.",
-        grown.join("\n  ")
-    );
     Ok(())
 }

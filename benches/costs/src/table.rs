@@ -6,26 +6,24 @@ use crate::callgrind::Counts;
 
 /// A count may grow by this factor.
 const GROWTH_MAX: f64 = 1.05;
-/// Growth by less than this is chance, such as one heartbeat among the calls.
-const GROWTH_MIN: f64 = 0.25;
+/// Growth by no more than this is chance, such as two entries that a follower applies together.
+const GROWTH_MIN: f64 = 0.5;
 
-/// The rows that repeat well enough to be judged. In the others, heartbeats and the scheduling of
-/// threads change the counts by more than [`GROWTH_MAX`].
-const JUDGED: [&str; 5] = [
-    "cached check, batch of 32",
-    "get, batch of 32",
-    "extension, batch of 32",
-    "log entry on the leader, batch of 32",
-    "login, batch of 32",
-];
+/// The cases that read files. A node starts reader threads by the latency that it measures, so
+/// their hand-overs are not judged.
+const READING_FILES: [&str; 3] = ["cold check", "login", "expiry"];
 
 /// The counts for each label, in the order of the cases.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Table(Vec<(String, Counts)>);
 
 impl Table {
+    /// Adds a row. If it was counted before, the lower counts stay.
     pub(crate) fn add(&mut self, label: String, counts: Counts) {
-        self.0.push((label, counts));
+        match self.0.iter_mut().find(|(other, _)| *other == label) {
+            Some((_, known)) => *known = known.min(counts),
+            None => self.0.push((label, counts)),
+        }
     }
 
     fn get(&self, label: &str) -> Option<&Counts> {
@@ -80,7 +78,8 @@ impl Table {
         text
     }
 
-    /// Describes the counts that have grown too much, or are not stored.
+    /// Describes the counts that have grown too much, or are not stored. Each text begins with
+    /// its label.
     pub(crate) fn grown_since(&self, stored: &Table) -> Vec<String> {
         let mut grown = Vec::new();
         for (label, counts) in &self.0 {
@@ -88,11 +87,10 @@ impl Table {
                 grown.push(format!("{label}: no counts are stored"));
                 continue;
             };
-            if !JUDGED.contains(&label.as_str()) {
-                continue;
-            }
+            let reads_files = READING_FILES.iter().any(|case| label.starts_with(case));
             for ((name, now), before) in Counts::names().zip(counts.0).zip(before.0) {
-                if now > before * GROWTH_MAX && now > before + GROWTH_MIN {
+                let is_judged = !(reads_files && name == "hand-overs");
+                if is_judged && now > before * GROWTH_MAX && now > before + GROWTH_MIN {
                     grown.push(format!(
                         "{label}: {name} from {} to {}",
                         number(before),
@@ -122,6 +120,13 @@ mod tests {
         let counts = table("get, alone", [1_000.0, 20.5, 0.0, 0.0, 0.25]);
         assert_eq!(Table::from_csv(&counts.to_csv()).unwrap(), counts);
         assert!(Table::from_csv("header\nget,alone,1,2\n").is_err());
+    }
+
+    #[test]
+    fn a_row_that_is_counted_again_keeps_its_lower_counts() {
+        let mut counts = table("get, alone", [1_000.0, 20.0, 0.0, 0.0, 0.0]);
+        counts.add("get, alone".to_owned(), Counts([900.0, 21.0, 0.0, 0.0, 0.0]));
+        assert_eq!(counts, table("get, alone", [900.0, 20.0, 0.0, 0.0, 0.0]));
     }
 
     #[test]
