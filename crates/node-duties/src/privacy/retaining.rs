@@ -130,7 +130,7 @@ fn step(
         &mut progress,
     )?;
     progress.is_behind &= has_backlog;
-    let last = AccountId::new(progress.last_account.clone()).ok();
+    let last = AccountId::new(&progress.last_account).ok();
     let ratio = last.as_ref().map_or(1.0, |last| ratio_before(&realm.value, last));
     // Apart from the position, the stored row must stay true.
     row.value.last_account.clone_from(&progress.last_account);
@@ -211,7 +211,7 @@ fn choose(
     progress: &mut Retaining,
 ) -> Result<Vec<(AccountId, accounts::Privacy)>, EngineError> {
     let (rules, mut chosen) = (&rows.realm().config.retention, Vec::new());
-    let after = AccountId::new(progress.last_account.clone()).ok();
+    let after = AccountId::new(&progress.last_account).ok();
     let all = schema::account::accounts_after(rows.stored(), rows.realm(), after.as_ref());
     for (examined, account) in (1..).zip(all) {
         let account = account?;

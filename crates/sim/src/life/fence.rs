@@ -207,7 +207,7 @@ fn require_all(engine: &dyn Engine, victims: &[Victim], done: usize) -> Judged {
 fn lacking(engine: &dyn Engine, victims: &[Victim], done: usize) -> Result<Option<String>, Failed> {
     let rows = rows_in(&engine.view().into())?;
     for (number, (id, _)) in victims[..done].iter().enumerate() {
-        let account = AccountId::new(id.clone())?;
+        let account = AccountId::new(id)?;
         let state = rows.account(&account)?.map(|one| one.value.state());
         let (what, is_there) = match number % 3 {
             0 => ("purge", state == Some(AccountState::Deleted)),

@@ -147,7 +147,7 @@ impl People {
                 continue;
             }
             let id = &subject.person.ids[side];
-            let found = find_person(rows, &AccountId::new(id.clone())?)?.ok_or("an account is missing")?;
+            let found = find_person(rows, &AccountId::new(id)?)?.ok_or("an account is missing")?;
             let consents = rows
                 .get::<kind::Consents>(&found.id)?
                 .map(|row| row.value)

@@ -134,7 +134,7 @@ impl PurgedRealm {
         let rows = Cursor::new(view, FAMILY, Bound::Excluded(from), Bound::Excluded(end));
         let read = rows.take(count).map(|found| {
             let (key, value) = found?;
-            let id = AccountId::new(String::from_utf8_lossy(&key[id_at..]).into_owned());
+            let id = AccountId::new(String::from_utf8_lossy(&key[id_at..]));
             let id = id.map_err(|error| Damaged::new(FAMILY, error.reason))?;
             Ok((
                 id,
