@@ -305,7 +305,7 @@ mod tests {
     fn only_uuids_have_other_spellings() {
         let others = |id: &str| -> Vec<String> {
             let others = AccountId::new(id).unwrap().other_spellings();
-            others.into_iter().map(|other| other.0).collect()
+            others.iter().map(ToString::to_string).collect()
         };
         let (lower, upper) = (
             "e621e1f8-c36c-495a-93fc-0c247a3e6e5f",
@@ -328,7 +328,7 @@ mod tests {
             RequestId::from_parts(Millis(5), [0; 10]),
         );
         assert_eq!(others(derived.as_str()), [""; 0]);
-        assert_eq!(others(&derived.0.to_uppercase()), [derived.0]);
+        assert_eq!(others(&derived.0.to_uppercase()), [derived.as_str()]);
     }
 
     #[test]
@@ -346,7 +346,7 @@ mod tests {
             }
         }
         for kept in ["Ann", "E621E1F8-C36C-495A-93FC-0C247A3E6E5F"] {
-            assert_eq!(AccountId::new(kept).unwrap().of_new_account().0, kept);
+            assert_eq!(AccountId::new(kept).unwrap().of_new_account().as_str(), kept);
         }
     }
 
