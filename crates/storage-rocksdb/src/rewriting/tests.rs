@@ -12,6 +12,7 @@ use holdfast_storage::contract::rewriting::run;
 use holdfast_storage::engine::{Direction, Engine, Op, Row};
 use holdfast_storage::rewriting::Pass;
 use holdfast_types::SplitMix64;
+use rocksdb::WaitForCompactOptions;
 
 use super::*;
 use crate::OpenOptions;
@@ -71,6 +72,9 @@ fn plant(engine: &RocksEngine, random: &mut SplitMix64) -> (Vec<String>, Batch) 
     let (mut texts, mut removal) = (Vec::new(), Batch::default());
     for round in 0..20 {
         bulk_operations::flush(&engine.core).unwrap();
+        // On a busy machine, compaction would lag behind and leave the middle levels empty.
+        let options = WaitForCompactOptions::default();
+        engine.core.db.wait_for_compact(&options).unwrap();
         for family in FAMILIES {
             for _ in 0..400 {
                 let value = value(family, &text(random));
