@@ -87,7 +87,8 @@ async fn main() -> Result<()> {
     let grown = table.grown_since(&stored);
     ensure!(
         grown.is_empty(),
-        "these counts have grown by more than 5 %:\n  {}\nIf that is intended, run this command with --record.",
+        "these counts have grown by more than 5 %:\n  {}\nA slow or busy machine adds to the counts. \
+         If the growth is intended, run this command with --record.",
         grown.join("\n  ")
     );
     Ok(())
