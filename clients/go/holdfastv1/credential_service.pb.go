@@ -1127,7 +1127,7 @@ func (x *ReplaceCredentialRequest) GetKeptSession() *KeptSession {
 	return nil
 }
 
-// The one session of an account that a change of its credentials does not end. It gets a new etag.
+// The one session of an account that a change does not end. It gets a new etag.
 // If the account does not have it, the change takes effect all the same. Errors: ITEMS_MOVING,
 // UPGRADE_UNFINISHED.
 type KeptSession struct {

@@ -39,12 +39,15 @@ type Item struct {
 	//	*Item_Data
 	//	*Item_Json
 	Value isItem_Value `protobuf_oneof:"value"`
-	// Changes with each write. The account never has the same one again, even after a delete.
+	// Changes with each write but a slide. The account never has the same one again, even after a
+	// delete.
 	Etag string `protobuf:"bytes,4,opt,name=etag,proto3" json:"etag,omitempty"`
-	// When it was last written.
+	// When it was last written. For a session, this is its last recorded use.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
 	// From this time on, the item is absent. Unset: never.
-	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// Set when a session is read, once the upgrade to 0.7.0 is final.
+	Session       *Session `protobuf:"bytes,7,opt,name=session,proto3" json:"session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -132,6 +135,13 @@ func (x *Item) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Item) GetSession() *Session {
+	if x != nil {
+		return x.Session
+	}
+	return nil
+}
+
 type isItem_Value interface {
 	isItem_Value()
 }
@@ -150,6 +160,81 @@ func (*Item_Data) isItem_Value() {}
 
 func (*Item_Json) isItem_Value() {}
 
+// What the store knows of a session besides its value.
+type Session struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Stays the same when the session gets a new key. It lets nobody in, so a page may show it.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// When the person logged in. `Collection.ttl_max` counts from here.
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// How long it lasts after a slide: the last `ttl` that a write gave it, or else the collection's
+	// `default_ttl`. Unset: a write gave it an `expire_time`, which no slide changes.
+	IdleTimeout *durationpb.Duration `protobuf:"bytes,3,opt,name=idle_timeout,json=idleTimeout,proto3" json:"idle_timeout,omitempty"`
+	// Call SlideSession if a `check_time` has reached this time. It is a tenth of the idle timeout
+	// after the last recorded use, or an hour if that is less.
+	SlideTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=slide_time,json=slideTime,proto3" json:"slide_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Session) Reset() {
+	*x = Session{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Session) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Session) ProtoMessage() {}
+
+func (x *Session) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Session.ProtoReflect.Descriptor instead.
+func (*Session) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Session) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Session) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *Session) GetIdleTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.IdleTimeout
+	}
+	return nil
+}
+
+func (x *Session) GetSlideTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SlideTime
+	}
+	return nil
+}
+
 // Request of GetItem.
 type GetItemRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -163,7 +248,7 @@ type GetItemRequest struct {
 
 func (x *GetItemRequest) Reset() {
 	*x = GetItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[1]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -175,7 +260,7 @@ func (x *GetItemRequest) String() string {
 func (*GetItemRequest) ProtoMessage() {}
 
 func (x *GetItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[1]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -188,7 +273,7 @@ func (x *GetItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetItemRequest.ProtoReflect.Descriptor instead.
 func (*GetItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{1}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GetItemRequest) GetName() string {
@@ -218,7 +303,7 @@ type GetItemResponse struct {
 
 func (x *GetItemResponse) Reset() {
 	*x = GetItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[2]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -230,7 +315,7 @@ func (x *GetItemResponse) String() string {
 func (*GetItemResponse) ProtoMessage() {}
 
 func (x *GetItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[2]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -243,7 +328,7 @@ func (x *GetItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetItemResponse.ProtoReflect.Descriptor instead.
 func (*GetItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{2}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetItemResponse) GetItem() *Item {
@@ -280,7 +365,7 @@ type LookupItemRequest struct {
 
 func (x *LookupItemRequest) Reset() {
 	*x = LookupItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -292,7 +377,7 @@ func (x *LookupItemRequest) String() string {
 func (*LookupItemRequest) ProtoMessage() {}
 
 func (x *LookupItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[3]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -305,7 +390,7 @@ func (x *LookupItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupItemRequest.ProtoReflect.Descriptor instead.
 func (*LookupItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{3}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LookupItemRequest) GetParent() string {
@@ -359,14 +444,16 @@ type LookupItemResponse struct {
 	Account *Account `protobuf:"bytes,5,opt,name=account,proto3" json:"account,omitempty"`
 	// Whether the collection has `sessions`. The session is then valid, also while a lockout suspends
 	// its account. Only a linearizable lookup never finds one that has ended.
-	IsSession     bool `protobuf:"varint,6,opt,name=is_session,json=isSession,proto3" json:"is_session,omitempty"`
+	IsSession bool `protobuf:"varint,6,opt,name=is_session,json=isSession,proto3" json:"is_session,omitempty"`
+	// The node's time, for SlideSession. Set if the item has `session`.
+	CheckTime     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=check_time,json=checkTime,proto3" json:"check_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LookupItemResponse) Reset() {
 	*x = LookupItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +465,7 @@ func (x *LookupItemResponse) String() string {
 func (*LookupItemResponse) ProtoMessage() {}
 
 func (x *LookupItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +478,7 @@ func (x *LookupItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupItemResponse.ProtoReflect.Descriptor instead.
 func (*LookupItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{4}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LookupItemResponse) GetItem() *Item {
@@ -436,6 +523,13 @@ func (x *LookupItemResponse) GetIsSession() bool {
 	return false
 }
 
+func (x *LookupItemResponse) GetCheckTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CheckTime
+	}
+	return nil
+}
+
 // Request of BatchGetItems.
 type BatchGetItemsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -451,7 +545,7 @@ type BatchGetItemsRequest struct {
 
 func (x *BatchGetItemsRequest) Reset() {
 	*x = BatchGetItemsRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +557,7 @@ func (x *BatchGetItemsRequest) String() string {
 func (*BatchGetItemsRequest) ProtoMessage() {}
 
 func (x *BatchGetItemsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +570,7 @@ func (x *BatchGetItemsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchGetItemsRequest.ProtoReflect.Descriptor instead.
 func (*BatchGetItemsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{5}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BatchGetItemsRequest) GetParent() string {
@@ -512,13 +606,15 @@ type BatchGetItemsResponse struct {
 	UnreadNames []string `protobuf:"bytes,3,rep,name=unread_names,json=unreadNames,proto3" json:"unread_names,omitempty"`
 	// The position that this response reflects, for `Consistency.at_least_token`.
 	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The node's time, for SlideSession. Set if an item has `session`.
+	CheckTime     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=check_time,json=checkTime,proto3" json:"check_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BatchGetItemsResponse) Reset() {
 	*x = BatchGetItemsResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -530,7 +626,7 @@ func (x *BatchGetItemsResponse) String() string {
 func (*BatchGetItemsResponse) ProtoMessage() {}
 
 func (x *BatchGetItemsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -543,7 +639,7 @@ func (x *BatchGetItemsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchGetItemsResponse.ProtoReflect.Descriptor instead.
 func (*BatchGetItemsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{6}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BatchGetItemsResponse) GetItems() []*Item {
@@ -570,6 +666,13 @@ func (x *BatchGetItemsResponse) GetUnreadNames() []string {
 func (x *BatchGetItemsResponse) GetConsistencyToken() []byte {
 	if x != nil {
 		return x.ConsistencyToken
+	}
+	return nil
+}
+
+func (x *BatchGetItemsResponse) GetCheckTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CheckTime
 	}
 	return nil
 }
@@ -607,7 +710,7 @@ type ListItemsRequest struct {
 
 func (x *ListItemsRequest) Reset() {
 	*x = ListItemsRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -619,7 +722,7 @@ func (x *ListItemsRequest) String() string {
 func (*ListItemsRequest) ProtoMessage() {}
 
 func (x *ListItemsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[7]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -632,7 +735,7 @@ func (x *ListItemsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListItemsRequest.ProtoReflect.Descriptor instead.
 func (*ListItemsRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{7}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListItemsRequest) GetParent() string {
@@ -713,7 +816,7 @@ type ListItemsResponse struct {
 
 func (x *ListItemsResponse) Reset() {
 	*x = ListItemsResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +828,7 @@ func (x *ListItemsResponse) String() string {
 func (*ListItemsResponse) ProtoMessage() {}
 
 func (x *ListItemsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[8]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +841,7 @@ func (x *ListItemsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListItemsResponse.ProtoReflect.Descriptor instead.
 func (*ListItemsResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{8}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListItemsResponse) GetItems() []*Item {
@@ -799,7 +902,7 @@ type PutItemRequest struct {
 
 func (x *PutItemRequest) Reset() {
 	*x = PutItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +914,7 @@ func (x *PutItemRequest) String() string {
 func (*PutItemRequest) ProtoMessage() {}
 
 func (x *PutItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[9]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +927,7 @@ func (x *PutItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutItemRequest.ProtoReflect.Descriptor instead.
 func (*PutItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{9}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PutItemRequest) GetName() string {
@@ -948,7 +1051,7 @@ type PutItemResponse struct {
 
 func (x *PutItemResponse) Reset() {
 	*x = PutItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1063,7 @@ func (x *PutItemResponse) String() string {
 func (*PutItemResponse) ProtoMessage() {}
 
 func (x *PutItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[10]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1076,7 @@ func (x *PutItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutItemResponse.ProtoReflect.Descriptor instead.
 func (*PutItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{10}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PutItemResponse) GetEtag() string {
@@ -1028,7 +1131,7 @@ type UpdateItemRequest struct {
 
 func (x *UpdateItemRequest) Reset() {
 	*x = UpdateItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1040,7 +1143,7 @@ func (x *UpdateItemRequest) String() string {
 func (*UpdateItemRequest) ProtoMessage() {}
 
 func (x *UpdateItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[11]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1053,7 +1156,7 @@ func (x *UpdateItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateItemRequest.ProtoReflect.Descriptor instead.
 func (*UpdateItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{11}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpdateItemRequest) GetName() string {
@@ -1163,7 +1266,7 @@ type UpdateItemResponse struct {
 
 func (x *UpdateItemResponse) Reset() {
 	*x = UpdateItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1278,7 @@ func (x *UpdateItemResponse) String() string {
 func (*UpdateItemResponse) ProtoMessage() {}
 
 func (x *UpdateItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[12]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1291,7 @@ func (x *UpdateItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateItemResponse.ProtoReflect.Descriptor instead.
 func (*UpdateItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{12}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpdateItemResponse) GetEtag() string {
@@ -1232,7 +1335,7 @@ type DeleteItemRequest struct {
 
 func (x *DeleteItemRequest) Reset() {
 	*x = DeleteItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1347,7 @@ func (x *DeleteItemRequest) String() string {
 func (*DeleteItemRequest) ProtoMessage() {}
 
 func (x *DeleteItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[13]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1360,7 @@ func (x *DeleteItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteItemRequest.ProtoReflect.Descriptor instead.
 func (*DeleteItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{13}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteItemRequest) GetName() string {
@@ -1306,7 +1409,7 @@ type DeleteItemResponse struct {
 
 func (x *DeleteItemResponse) Reset() {
 	*x = DeleteItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1421,7 @@ func (x *DeleteItemResponse) String() string {
 func (*DeleteItemResponse) ProtoMessage() {}
 
 func (x *DeleteItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[14]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1434,7 @@ func (x *DeleteItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteItemResponse.ProtoReflect.Descriptor instead.
 func (*DeleteItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{14}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteItemResponse) GetConsistencyToken() []byte {
@@ -1356,7 +1459,7 @@ type TakeItemRequest struct {
 
 func (x *TakeItemRequest) Reset() {
 	*x = TakeItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1368,7 +1471,7 @@ func (x *TakeItemRequest) String() string {
 func (*TakeItemRequest) ProtoMessage() {}
 
 func (x *TakeItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[15]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1381,7 +1484,7 @@ func (x *TakeItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeItemRequest.ProtoReflect.Descriptor instead.
 func (*TakeItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{15}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TakeItemRequest) GetName() string {
@@ -1422,7 +1525,7 @@ type TakeItemResponse struct {
 
 func (x *TakeItemResponse) Reset() {
 	*x = TakeItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1537,7 @@ func (x *TakeItemResponse) String() string {
 func (*TakeItemResponse) ProtoMessage() {}
 
 func (x *TakeItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[16]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1550,7 @@ func (x *TakeItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeItemResponse.ProtoReflect.Descriptor instead.
 func (*TakeItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{16}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TakeItemResponse) GetItem() *Item {
@@ -1501,7 +1604,7 @@ type IncrementItemRequest struct {
 
 func (x *IncrementItemRequest) Reset() {
 	*x = IncrementItemRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1616,7 @@ func (x *IncrementItemRequest) String() string {
 func (*IncrementItemRequest) ProtoMessage() {}
 
 func (x *IncrementItemRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[17]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1629,7 @@ func (x *IncrementItemRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementItemRequest.ProtoReflect.Descriptor instead.
 func (*IncrementItemRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{17}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IncrementItemRequest) GetName() string {
@@ -1597,7 +1700,7 @@ type IncrementItemResponse struct {
 
 func (x *IncrementItemResponse) Reset() {
 	*x = IncrementItemResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1609,7 +1712,7 @@ func (x *IncrementItemResponse) String() string {
 func (*IncrementItemResponse) ProtoMessage() {}
 
 func (x *IncrementItemResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[18]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1622,7 +1725,7 @@ func (x *IncrementItemResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncrementItemResponse.ProtoReflect.Descriptor instead.
 func (*IncrementItemResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{18}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *IncrementItemResponse) GetValue() int64 {
@@ -1675,7 +1778,7 @@ type DeleteCollectionRequest struct {
 
 func (x *DeleteCollectionRequest) Reset() {
 	*x = DeleteCollectionRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1790,7 @@ func (x *DeleteCollectionRequest) String() string {
 func (*DeleteCollectionRequest) ProtoMessage() {}
 
 func (x *DeleteCollectionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1803,7 @@ func (x *DeleteCollectionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCollectionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCollectionRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{19}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteCollectionRequest) GetName() string {
@@ -1735,7 +1838,7 @@ type DeleteCollectionResponse struct {
 
 func (x *DeleteCollectionResponse) Reset() {
 	*x = DeleteCollectionResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1850,7 @@ func (x *DeleteCollectionResponse) String() string {
 func (*DeleteCollectionResponse) ProtoMessage() {}
 
 func (x *DeleteCollectionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1863,7 @@ func (x *DeleteCollectionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCollectionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteCollectionResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeleteCollectionResponse) GetConsistencyToken() []byte {
@@ -1793,7 +1896,7 @@ type ItemCondition struct {
 
 func (x *ItemCondition) Reset() {
 	*x = ItemCondition{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1908,7 @@ func (x *ItemCondition) String() string {
 func (*ItemCondition) ProtoMessage() {}
 
 func (x *ItemCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1921,7 @@ func (x *ItemCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemCondition.ProtoReflect.Descriptor instead.
 func (*ItemCondition) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ItemCondition) GetCollection() string {
@@ -1941,7 +2044,7 @@ type ItemIncrement struct {
 
 func (x *ItemIncrement) Reset() {
 	*x = ItemIncrement{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2056,7 @@ func (x *ItemIncrement) String() string {
 func (*ItemIncrement) ProtoMessage() {}
 
 func (x *ItemIncrement) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2069,7 @@ func (x *ItemIncrement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemIncrement.ProtoReflect.Descriptor instead.
 func (*ItemIncrement) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{22}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ItemIncrement) GetDelta() int64 {
@@ -2006,7 +2109,7 @@ type ItemUpdate struct {
 
 func (x *ItemUpdate) Reset() {
 	*x = ItemUpdate{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2121,7 @@ func (x *ItemUpdate) String() string {
 func (*ItemUpdate) ProtoMessage() {}
 
 func (x *ItemUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2134,7 @@ func (x *ItemUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemUpdate.ProtoReflect.Descriptor instead.
 func (*ItemUpdate) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{23}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ItemUpdate) GetValue() isItemUpdate_Value {
@@ -2100,14 +2203,17 @@ type ItemWrite struct {
 	// As in PutItem, IncrementItem or UpdateItem.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// As in PutItem. Only with `data` or `json`.
-	SessionStamp  string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	SessionStamp string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	// The new session is that of a login, as in CompleteLogin. See `Collection.evict_oldest`. Only
+	// with `session_stamp`. Errors: UPGRADE_UNFINISHED.
+	IsLogin       bool `protobuf:"varint,12,opt,name=is_login,json=isLogin,proto3" json:"is_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ItemWrite) Reset() {
 	*x = ItemWrite{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2119,7 +2225,7 @@ func (x *ItemWrite) String() string {
 func (*ItemWrite) ProtoMessage() {}
 
 func (x *ItemWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2132,7 +2238,7 @@ func (x *ItemWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemWrite.ProtoReflect.Descriptor instead.
 func (*ItemWrite) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{24}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ItemWrite) GetCollection() string {
@@ -2231,6 +2337,13 @@ func (x *ItemWrite) GetSessionStamp() string {
 	return ""
 }
 
+func (x *ItemWrite) GetIsLogin() bool {
+	if x != nil {
+		return x.IsLogin
+	}
+	return false
+}
+
 type isItemWrite_Change interface {
 	isItemWrite_Change()
 }
@@ -2306,7 +2419,7 @@ type TransactionPart struct {
 
 func (x *TransactionPart) Reset() {
 	*x = TransactionPart{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2318,7 +2431,7 @@ func (x *TransactionPart) String() string {
 func (*TransactionPart) ProtoMessage() {}
 
 func (x *TransactionPart) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2331,7 +2444,7 @@ func (x *TransactionPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionPart.ProtoReflect.Descriptor instead.
 func (*TransactionPart) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{25}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TransactionPart) GetName() string {
@@ -2410,7 +2523,7 @@ type NewAccount struct {
 
 func (x *NewAccount) Reset() {
 	*x = NewAccount{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2422,7 +2535,7 @@ func (x *NewAccount) String() string {
 func (*NewAccount) ProtoMessage() {}
 
 func (x *NewAccount) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2435,7 +2548,7 @@ func (x *NewAccount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewAccount.ProtoReflect.Descriptor instead.
 func (*NewAccount) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{26}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NewAccount) GetAccountId() string {
@@ -2465,7 +2578,7 @@ type TransactionPartResult struct {
 
 func (x *TransactionPartResult) Reset() {
 	*x = TransactionPartResult{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2590,7 @@ func (x *TransactionPartResult) String() string {
 func (*TransactionPartResult) ProtoMessage() {}
 
 func (x *TransactionPartResult) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2603,7 @@ func (x *TransactionPartResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionPartResult.ProtoReflect.Descriptor instead.
 func (*TransactionPartResult) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{27}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TransactionPartResult) GetItemEtag() string {
@@ -2547,7 +2660,7 @@ type TransactRequest struct {
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2559,7 +2672,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[28]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2572,7 +2685,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{28}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TransactRequest) GetName() string {
@@ -2697,7 +2810,7 @@ type TransactResponse struct {
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2709,7 +2822,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[29]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2722,7 +2835,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{29}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TransactResponse) GetItemEtag() string {
@@ -2787,7 +2900,7 @@ type BatchTransactRequest struct {
 
 func (x *BatchTransactRequest) Reset() {
 	*x = BatchTransactRequest{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2912,7 @@ func (x *BatchTransactRequest) String() string {
 func (*BatchTransactRequest) ProtoMessage() {}
 
 func (x *BatchTransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[30]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2925,7 @@ func (x *BatchTransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchTransactRequest.ProtoReflect.Descriptor instead.
 func (*BatchTransactRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{30}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BatchTransactRequest) GetParent() string {
@@ -2842,7 +2955,7 @@ type BatchTransactResponse struct {
 
 func (x *BatchTransactResponse) Reset() {
 	*x = BatchTransactResponse{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2967,7 @@ func (x *BatchTransactResponse) String() string {
 func (*BatchTransactResponse) ProtoMessage() {}
 
 func (x *BatchTransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[31]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2980,7 @@ func (x *BatchTransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchTransactResponse.ProtoReflect.Descriptor instead.
 func (*BatchTransactResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{31}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BatchTransactResponse) GetResults() []*BatchTransactResult {
@@ -2898,7 +3011,7 @@ type BatchTransactResult struct {
 
 func (x *BatchTransactResult) Reset() {
 	*x = BatchTransactResult{}
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3023,7 @@ func (x *BatchTransactResult) String() string {
 func (*BatchTransactResult) ProtoMessage() {}
 
 func (x *BatchTransactResult) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_item_service_proto_msgTypes[32]
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3036,7 @@ func (x *BatchTransactResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchTransactResult.ProtoReflect.Descriptor instead.
 func (*BatchTransactResult) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{32}
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BatchTransactResult) GetResponse() *TransactResponse {
@@ -2940,11 +3053,573 @@ func (x *BatchTransactResult) GetError() *BatchError {
 	return nil
 }
 
+// Request of SlideSession. All but the request id comes from the answer to one check.
+type SlideSessionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The session's `Item.name`, with its account.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its `Item.etag`.
+	Etag string `protobuf:"bytes,2,opt,name=etag,proto3" json:"etag,omitempty"`
+	// The answer's `check_time`. A time in the future counts as now.
+	CheckTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=check_time,json=checkTime,proto3" json:"check_time,omitempty"`
+	// A UUIDv7.
+	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SlideSessionRequest) Reset() {
+	*x = SlideSessionRequest{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlideSessionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlideSessionRequest) ProtoMessage() {}
+
+func (x *SlideSessionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlideSessionRequest.ProtoReflect.Descriptor instead.
+func (*SlideSessionRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *SlideSessionRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SlideSessionRequest) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *SlideSessionRequest) GetCheckTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CheckTime
+	}
+	return nil
+}
+
+func (x *SlideSessionRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+// Response of SlideSession.
+type SlideSessionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the session expires now.
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SlideSessionResponse) Reset() {
+	*x = SlideSessionResponse{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SlideSessionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SlideSessionResponse) ProtoMessage() {}
+
+func (x *SlideSessionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SlideSessionResponse.ProtoReflect.Descriptor instead.
+func (*SlideSessionResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *SlideSessionResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+func (x *SlideSessionResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
+// Request of RotateSession.
+type RotateSessionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The session's item. `-` can stand for the account.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its new key, which no session may have.
+	NewKey string `protobuf:"bytes,2,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
+	// The new value. Unset: it stays.
+	//
+	// Types that are valid to be assigned to Value:
+	//
+	//	*RotateSessionRequest_Data
+	//	*RotateSessionRequest_Json
+	Value isRotateSessionRequest_Value `protobuf_oneof:"value"`
+	// A UUIDv7. A retry must send the same one.
+	RequestId     string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotateSessionRequest) Reset() {
+	*x = RotateSessionRequest{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateSessionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateSessionRequest) ProtoMessage() {}
+
+func (x *RotateSessionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateSessionRequest.ProtoReflect.Descriptor instead.
+func (*RotateSessionRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *RotateSessionRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RotateSessionRequest) GetNewKey() string {
+	if x != nil {
+		return x.NewKey
+	}
+	return ""
+}
+
+func (x *RotateSessionRequest) GetValue() isRotateSessionRequest_Value {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *RotateSessionRequest) GetData() []byte {
+	if x != nil {
+		if x, ok := x.Value.(*RotateSessionRequest_Data); ok {
+			return x.Data
+		}
+	}
+	return nil
+}
+
+func (x *RotateSessionRequest) GetJson() string {
+	if x != nil {
+		if x, ok := x.Value.(*RotateSessionRequest_Json); ok {
+			return x.Json
+		}
+	}
+	return ""
+}
+
+func (x *RotateSessionRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+type isRotateSessionRequest_Value interface {
+	isRotateSessionRequest_Value()
+}
+
+type RotateSessionRequest_Data struct {
+	// Any bytes.
+	Data []byte `protobuf:"bytes,3,opt,name=data,proto3,oneof"`
+}
+
+type RotateSessionRequest_Json struct {
+	// A JSON text.
+	Json string `protobuf:"bytes,4,opt,name=json,proto3,oneof"`
+}
+
+func (*RotateSessionRequest_Data) isRotateSessionRequest_Value() {}
+
+func (*RotateSessionRequest_Json) isRotateSessionRequest_Value() {}
+
+// Response of RotateSession.
+type RotateSessionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The id of the session's account.
+	AccountId string `protobuf:"bytes,1,opt,name=account_id,json=accountId,proto3" json:"account_id,omitempty"`
+	// The etag of the item under the new key.
+	Etag string `protobuf:"bytes,2,opt,name=etag,proto3" json:"etag,omitempty"`
+	// When the session expires now.
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *RotateSessionResponse) Reset() {
+	*x = RotateSessionResponse{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateSessionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateSessionResponse) ProtoMessage() {}
+
+func (x *RotateSessionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateSessionResponse.ProtoReflect.Descriptor instead.
+func (*RotateSessionResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *RotateSessionResponse) GetAccountId() string {
+	if x != nil {
+		return x.AccountId
+	}
+	return ""
+}
+
+func (x *RotateSessionResponse) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *RotateSessionResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+func (x *RotateSessionResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
+// Request of EndSession.
+type EndSessionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `realms/{realm}/accounts/{account}/collections/{collection}`.
+	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	// `Session.id`. Any other text names no session.
+	SessionId string `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	// A UUIDv7. A retry must send the same one.
+	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Actor and reason.
+	Context       *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndSessionRequest) Reset() {
+	*x = EndSessionRequest{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSessionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSessionRequest) ProtoMessage() {}
+
+func (x *EndSessionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSessionRequest.ProtoReflect.Descriptor instead.
+func (*EndSessionRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *EndSessionRequest) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *EndSessionRequest) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
+func (x *EndSessionRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *EndSessionRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+// Response of EndSession.
+type EndSessionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether this request has ended a session. False: the account has none with this ID.
+	Ended bool `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *EndSessionResponse) Reset() {
+	*x = EndSessionResponse{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndSessionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndSessionResponse) ProtoMessage() {}
+
+func (x *EndSessionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndSessionResponse.ProtoReflect.Descriptor instead.
+func (*EndSessionResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *EndSessionResponse) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *EndSessionResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
+// Request of GetCollection.
+type GetCollectionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The realm, `realms/{realm}`.
+	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	// A collection that the realm has declared.
+	Collection string `protobuf:"bytes,2,opt,name=collection,proto3" json:"collection,omitempty"`
+	// How fresh the response must be. Unset: linearizable.
+	Consistency   *Consistency `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCollectionRequest) Reset() {
+	*x = GetCollectionRequest{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCollectionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCollectionRequest) ProtoMessage() {}
+
+func (x *GetCollectionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCollectionRequest.ProtoReflect.Descriptor instead.
+func (*GetCollectionRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *GetCollectionRequest) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *GetCollectionRequest) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *GetCollectionRequest) GetConsistency() *Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return nil
+}
+
+// Response of GetCollection.
+type GetCollectionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its rules.
+	Collection *Collection `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// The position that this response reflects, for `Consistency.at_least_token`.
+	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *GetCollectionResponse) Reset() {
+	*x = GetCollectionResponse{}
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCollectionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCollectionResponse) ProtoMessage() {}
+
+func (x *GetCollectionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_item_service_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCollectionResponse.ProtoReflect.Descriptor instead.
+func (*GetCollectionResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_item_service_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *GetCollectionResponse) GetCollection() *Collection {
+	if x != nil {
+		return x.Collection
+	}
+	return nil
+}
+
+func (x *GetCollectionResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 var File_holdfast_v1_item_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1eholdfast/v1/item_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_service.proto\x1a\x17holdfast/v1/batch.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xe3\x01\n" +
+	"\x1eholdfast/v1/item_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_service.proto\x1a\x17holdfast/v1/batch.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\x1a\x1fholdfast/v1/realm_service.proto\"\x93\x02\n" +
 	"\x04Item\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
@@ -2953,8 +3628,16 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\vupdate_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12;\n" +
 	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"expireTime:\x04\x90\x8a#\x01B\a\n" +
-	"\x05value\"l\n" +
+	"expireTime\x12.\n" +
+	"\asession\x18\a \x01(\v2\x14.holdfast.v1.SessionR\asession:\x04\x90\x8a#\x01B\a\n" +
+	"\x05value\"\xcd\x01\n" +
+	"\aSession\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
+	"\n" +
+	"start_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12<\n" +
+	"\fidle_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\vidleTimeout\x129\n" +
+	"\n" +
+	"slide_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tslideTime\"l\n" +
 	"\x0eGetItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12@\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"e\n" +
@@ -2968,7 +3651,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"collection\x12\x16\n" +
 	"\x03key\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12@\n" +
 	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\x12=\n" +
-	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\x96\x02\n" +
+	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\xd1\x02\n" +
 	"\x12LookupItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12\x1d\n" +
 	"\n" +
@@ -2977,16 +3660,20 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\x12.\n" +
 	"\aaccount\x18\x05 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1d\n" +
 	"\n" +
-	"is_session\x18\x06 \x01(\bR\tisSession\"\x92\x01\n" +
+	"is_session\x18\x06 \x01(\bR\tisSession\x129\n" +
+	"\n" +
+	"check_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tcheckTime\"\x92\x01\n" +
 	"\x14BatchGetItemsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12\x1a\n" +
 	"\x05names\x18\x02 \x03(\tB\x04\xe2A\x01\x02R\x05names\x12@\n" +
-	"\vconsistency\x18\x03 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"\xb8\x01\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"\xf3\x01\n" +
 	"\x15BatchGetItemsResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.holdfast.v1.ItemR\x05items\x12&\n" +
 	"\x0fnot_found_names\x18\x02 \x03(\tR\rnotFoundNames\x12!\n" +
 	"\funread_names\x18\x03 \x03(\tR\vunreadNames\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"\xf6\x02\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\x129\n" +
+	"\n" +
+	"check_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcheckTime\"\xf6\x02\n" +
 	"\x10ListItemsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12\x1c\n" +
 	"\x06prefix\x18\x02 \x01(\tB\x04\xe2A\x01\x01R\x06prefix\x12!\n" +
@@ -3111,7 +3798,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"ItemUpdate\x12\x14\n" +
 	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x14\n" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json:\x04\x90\x8a#\x01B\a\n" +
-	"\x05value\"\xa7\x03\n" +
+	"\x05value\"\xc2\x03\n" +
 	"\tItemWrite\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3127,7 +3814,8 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12;\n" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12#\n" +
-	"\rsession_stamp\x18\v \x01(\tR\fsessionStamp:\x04\x90\x8a#\x01B\b\n" +
+	"\rsession_stamp\x18\v \x01(\tR\fsessionStamp\x12\x19\n" +
+	"\bis_login\x18\f \x01(\bR\aisLogin:\x04\x90\x8a#\x01B\b\n" +
 	"\x06change\"\xba\x04\n" +
 	"\x0fTransactionPart\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
@@ -3193,7 +3881,54 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x7f\n" +
 	"\x13BatchTransactResult\x129\n" +
 	"\bresponse\x18\x01 \x01(\v2\x1d.holdfast.v1.TransactResponseR\bresponse\x12-\n" +
-	"\x05error\x18\x02 \x01(\v2\x17.holdfast.v1.BatchErrorR\x05error2\xe0\f\n" +
+	"\x05error\x18\x02 \x01(\v2\x17.holdfast.v1.BatchErrorR\x05error\"\xb5\x01\n" +
+	"\x13SlideSessionRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x18\n" +
+	"\x04etag\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x04etag\x12?\n" +
+	"\n" +
+	"check_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x02R\tcheckTime\x12#\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tB\x04\xe2A\x01\x02R\trequestId:\x04\x90\x8a#\x01\"\x80\x01\n" +
+	"\x14SlideSessionResponse\x12;\n" +
+	"\vexpire_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xaf\x01\n" +
+	"\x14RotateSessionRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x1d\n" +
+	"\anew_key\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x06newKey\x12\x14\n" +
+	"\x04data\x18\x03 \x01(\fH\x00R\x04data\x12\x14\n" +
+	"\x04json\x18\x04 \x01(\tH\x00R\x04json\x12#\n" +
+	"\n" +
+	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId:\x04\x90\x8a#\x01B\a\n" +
+	"\x05value\"\xb4\x01\n" +
+	"\x15RotateSessionResponse\x12\x1d\n" +
+	"\n" +
+	"account_id\x18\x01 \x01(\tR\taccountId\x12\x12\n" +
+	"\x04etag\x18\x02 \x01(\tR\x04etag\x12;\n" +
+	"\vexpire_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\x12+\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"\xb8\x01\n" +
+	"\x11EndSessionRequest\x12\x1c\n" +
+	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12#\n" +
+	"\n" +
+	"session_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\tsessionId\x12#\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
+	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"W\n" +
+	"\x12EndSessionResponse\x12\x14\n" +
+	"\x05ended\x18\x01 \x01(\bR\x05ended\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x9c\x01\n" +
+	"\x14GetCollectionRequest\x12\x1c\n" +
+	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12$\n" +
+	"\n" +
+	"collection\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\n" +
+	"collection\x12@\n" +
+	"\vconsistency\x18\x03 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"}\n" +
+	"\x15GetCollectionResponse\x127\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\v2\x17.holdfast.v1.CollectionR\n" +
+	"collection\x12+\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken2\xe8\x10\n" +
 	"\vItemService\x12\x87\x01\n" +
 	"\aGetItem\x12\x1b.holdfast.v1.GetItemRequest\x1a\x1c.holdfast.v1.GetItemResponse\"A\x92\x8a#=\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01@\x01\x12\x90\x01\n" +
 	"\n" +
@@ -3217,7 +3952,15 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\bTransact\x12\x1c.holdfast.v1.TransactRequest\x1a\x1d.holdfast.v1.TransactResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12|\n" +
 	"\rBatchTransact\x12!.holdfast.v1.BatchTransactRequest\x1a\".holdfast.v1.BatchTransactResponse\"$\x92\x8a# \b\x02\x10\x01\x18\x03 \n" +
-	"(<2\vapplication2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
+	"(<2\vapplication2\x05login8\x01\x12{\n" +
+	"\fSlideSession\x12 .holdfast.v1.SlideSessionRequest\x1a!.holdfast.v1.SlideSessionResponse\"&\x92\x8a#\"\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\vapplication2\x05login8\x01@\x01\x12q\n" +
+	"\rRotateSession\x12!.holdfast.v1.RotateSessionRequest\x1a\".holdfast.v1.RotateSessionResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\x05login8\x01@\x01\x12|\n" +
+	"\n" +
+	"EndSession\x12\x1e.holdfast.v1.EndSessionRequest\x1a\x1f.holdfast.v1.EndSessionResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\vapplication2\x05login8\x01\x12\x97\x01\n" +
+	"\rGetCollection\x12!.holdfast.v1.GetCollectionRequest\x1a\".holdfast.v1.GetCollectionResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x05(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (
@@ -3232,145 +3975,175 @@ func file_holdfast_v1_item_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_item_service_proto_rawDescData
 }
 
-var file_holdfast_v1_item_service_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_holdfast_v1_item_service_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_holdfast_v1_item_service_proto_goTypes = []any{
 	(*Item)(nil),                     // 0: holdfast.v1.Item
-	(*GetItemRequest)(nil),           // 1: holdfast.v1.GetItemRequest
-	(*GetItemResponse)(nil),          // 2: holdfast.v1.GetItemResponse
-	(*LookupItemRequest)(nil),        // 3: holdfast.v1.LookupItemRequest
-	(*LookupItemResponse)(nil),       // 4: holdfast.v1.LookupItemResponse
-	(*BatchGetItemsRequest)(nil),     // 5: holdfast.v1.BatchGetItemsRequest
-	(*BatchGetItemsResponse)(nil),    // 6: holdfast.v1.BatchGetItemsResponse
-	(*ListItemsRequest)(nil),         // 7: holdfast.v1.ListItemsRequest
-	(*ListItemsResponse)(nil),        // 8: holdfast.v1.ListItemsResponse
-	(*PutItemRequest)(nil),           // 9: holdfast.v1.PutItemRequest
-	(*PutItemResponse)(nil),          // 10: holdfast.v1.PutItemResponse
-	(*UpdateItemRequest)(nil),        // 11: holdfast.v1.UpdateItemRequest
-	(*UpdateItemResponse)(nil),       // 12: holdfast.v1.UpdateItemResponse
-	(*DeleteItemRequest)(nil),        // 13: holdfast.v1.DeleteItemRequest
-	(*DeleteItemResponse)(nil),       // 14: holdfast.v1.DeleteItemResponse
-	(*TakeItemRequest)(nil),          // 15: holdfast.v1.TakeItemRequest
-	(*TakeItemResponse)(nil),         // 16: holdfast.v1.TakeItemResponse
-	(*IncrementItemRequest)(nil),     // 17: holdfast.v1.IncrementItemRequest
-	(*IncrementItemResponse)(nil),    // 18: holdfast.v1.IncrementItemResponse
-	(*DeleteCollectionRequest)(nil),  // 19: holdfast.v1.DeleteCollectionRequest
-	(*DeleteCollectionResponse)(nil), // 20: holdfast.v1.DeleteCollectionResponse
-	(*ItemCondition)(nil),            // 21: holdfast.v1.ItemCondition
-	(*ItemIncrement)(nil),            // 22: holdfast.v1.ItemIncrement
-	(*ItemUpdate)(nil),               // 23: holdfast.v1.ItemUpdate
-	(*ItemWrite)(nil),                // 24: holdfast.v1.ItemWrite
-	(*TransactionPart)(nil),          // 25: holdfast.v1.TransactionPart
-	(*NewAccount)(nil),               // 26: holdfast.v1.NewAccount
-	(*TransactionPartResult)(nil),    // 27: holdfast.v1.TransactionPartResult
-	(*TransactRequest)(nil),          // 28: holdfast.v1.TransactRequest
-	(*TransactResponse)(nil),         // 29: holdfast.v1.TransactResponse
-	(*BatchTransactRequest)(nil),     // 30: holdfast.v1.BatchTransactRequest
-	(*BatchTransactResponse)(nil),    // 31: holdfast.v1.BatchTransactResponse
-	(*BatchTransactResult)(nil),      // 32: holdfast.v1.BatchTransactResult
-	nil,                              // 33: holdfast.v1.TransactionPart.SetAttributesEntry
-	nil,                              // 34: holdfast.v1.TransactRequest.SetAttributesEntry
-	(*timestamppb.Timestamp)(nil),    // 35: google.protobuf.Timestamp
-	(*Consistency)(nil),              // 36: holdfast.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil),    // 37: google.protobuf.FieldMask
-	(AccountState)(0),                // 38: holdfast.v1.AccountState
-	(*Account)(nil),                  // 39: holdfast.v1.Account
-	(*durationpb.Duration)(nil),      // 40: google.protobuf.Duration
-	(*RequestContext)(nil),           // 41: holdfast.v1.RequestContext
-	(*IdentifierChange)(nil),         // 42: holdfast.v1.IdentifierChange
-	(*BatchError)(nil),               // 43: holdfast.v1.BatchError
-	(*Attribute)(nil),                // 44: holdfast.v1.Attribute
+	(*Session)(nil),                  // 1: holdfast.v1.Session
+	(*GetItemRequest)(nil),           // 2: holdfast.v1.GetItemRequest
+	(*GetItemResponse)(nil),          // 3: holdfast.v1.GetItemResponse
+	(*LookupItemRequest)(nil),        // 4: holdfast.v1.LookupItemRequest
+	(*LookupItemResponse)(nil),       // 5: holdfast.v1.LookupItemResponse
+	(*BatchGetItemsRequest)(nil),     // 6: holdfast.v1.BatchGetItemsRequest
+	(*BatchGetItemsResponse)(nil),    // 7: holdfast.v1.BatchGetItemsResponse
+	(*ListItemsRequest)(nil),         // 8: holdfast.v1.ListItemsRequest
+	(*ListItemsResponse)(nil),        // 9: holdfast.v1.ListItemsResponse
+	(*PutItemRequest)(nil),           // 10: holdfast.v1.PutItemRequest
+	(*PutItemResponse)(nil),          // 11: holdfast.v1.PutItemResponse
+	(*UpdateItemRequest)(nil),        // 12: holdfast.v1.UpdateItemRequest
+	(*UpdateItemResponse)(nil),       // 13: holdfast.v1.UpdateItemResponse
+	(*DeleteItemRequest)(nil),        // 14: holdfast.v1.DeleteItemRequest
+	(*DeleteItemResponse)(nil),       // 15: holdfast.v1.DeleteItemResponse
+	(*TakeItemRequest)(nil),          // 16: holdfast.v1.TakeItemRequest
+	(*TakeItemResponse)(nil),         // 17: holdfast.v1.TakeItemResponse
+	(*IncrementItemRequest)(nil),     // 18: holdfast.v1.IncrementItemRequest
+	(*IncrementItemResponse)(nil),    // 19: holdfast.v1.IncrementItemResponse
+	(*DeleteCollectionRequest)(nil),  // 20: holdfast.v1.DeleteCollectionRequest
+	(*DeleteCollectionResponse)(nil), // 21: holdfast.v1.DeleteCollectionResponse
+	(*ItemCondition)(nil),            // 22: holdfast.v1.ItemCondition
+	(*ItemIncrement)(nil),            // 23: holdfast.v1.ItemIncrement
+	(*ItemUpdate)(nil),               // 24: holdfast.v1.ItemUpdate
+	(*ItemWrite)(nil),                // 25: holdfast.v1.ItemWrite
+	(*TransactionPart)(nil),          // 26: holdfast.v1.TransactionPart
+	(*NewAccount)(nil),               // 27: holdfast.v1.NewAccount
+	(*TransactionPartResult)(nil),    // 28: holdfast.v1.TransactionPartResult
+	(*TransactRequest)(nil),          // 29: holdfast.v1.TransactRequest
+	(*TransactResponse)(nil),         // 30: holdfast.v1.TransactResponse
+	(*BatchTransactRequest)(nil),     // 31: holdfast.v1.BatchTransactRequest
+	(*BatchTransactResponse)(nil),    // 32: holdfast.v1.BatchTransactResponse
+	(*BatchTransactResult)(nil),      // 33: holdfast.v1.BatchTransactResult
+	(*SlideSessionRequest)(nil),      // 34: holdfast.v1.SlideSessionRequest
+	(*SlideSessionResponse)(nil),     // 35: holdfast.v1.SlideSessionResponse
+	(*RotateSessionRequest)(nil),     // 36: holdfast.v1.RotateSessionRequest
+	(*RotateSessionResponse)(nil),    // 37: holdfast.v1.RotateSessionResponse
+	(*EndSessionRequest)(nil),        // 38: holdfast.v1.EndSessionRequest
+	(*EndSessionResponse)(nil),       // 39: holdfast.v1.EndSessionResponse
+	(*GetCollectionRequest)(nil),     // 40: holdfast.v1.GetCollectionRequest
+	(*GetCollectionResponse)(nil),    // 41: holdfast.v1.GetCollectionResponse
+	nil,                              // 42: holdfast.v1.TransactionPart.SetAttributesEntry
+	nil,                              // 43: holdfast.v1.TransactRequest.SetAttributesEntry
+	(*timestamppb.Timestamp)(nil),    // 44: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 45: google.protobuf.Duration
+	(*Consistency)(nil),              // 46: holdfast.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil),    // 47: google.protobuf.FieldMask
+	(AccountState)(0),                // 48: holdfast.v1.AccountState
+	(*Account)(nil),                  // 49: holdfast.v1.Account
+	(*RequestContext)(nil),           // 50: holdfast.v1.RequestContext
+	(*IdentifierChange)(nil),         // 51: holdfast.v1.IdentifierChange
+	(*BatchError)(nil),               // 52: holdfast.v1.BatchError
+	(*Collection)(nil),               // 53: holdfast.v1.Collection
+	(*Attribute)(nil),                // 54: holdfast.v1.Attribute
 }
 var file_holdfast_v1_item_service_proto_depIdxs = []int32{
-	35, // 0: holdfast.v1.Item.update_time:type_name -> google.protobuf.Timestamp
-	35, // 1: holdfast.v1.Item.expire_time:type_name -> google.protobuf.Timestamp
-	36, // 2: holdfast.v1.GetItemRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 3: holdfast.v1.GetItemResponse.item:type_name -> holdfast.v1.Item
-	36, // 4: holdfast.v1.LookupItemRequest.consistency:type_name -> holdfast.v1.Consistency
-	37, // 5: holdfast.v1.LookupItemRequest.read_mask:type_name -> google.protobuf.FieldMask
-	0,  // 6: holdfast.v1.LookupItemResponse.item:type_name -> holdfast.v1.Item
-	38, // 7: holdfast.v1.LookupItemResponse.account_state:type_name -> holdfast.v1.AccountState
-	39, // 8: holdfast.v1.LookupItemResponse.account:type_name -> holdfast.v1.Account
-	36, // 9: holdfast.v1.BatchGetItemsRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 10: holdfast.v1.BatchGetItemsResponse.items:type_name -> holdfast.v1.Item
-	36, // 11: holdfast.v1.ListItemsRequest.consistency:type_name -> holdfast.v1.Consistency
-	0,  // 12: holdfast.v1.ListItemsResponse.items:type_name -> holdfast.v1.Item
-	40, // 13: holdfast.v1.PutItemRequest.ttl:type_name -> google.protobuf.Duration
-	35, // 14: holdfast.v1.PutItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	35, // 15: holdfast.v1.PutItemRequest.restored_update_time:type_name -> google.protobuf.Timestamp
-	41, // 16: holdfast.v1.PutItemRequest.context:type_name -> holdfast.v1.RequestContext
-	35, // 17: holdfast.v1.PutItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	40, // 18: holdfast.v1.UpdateItemRequest.ttl:type_name -> google.protobuf.Duration
-	35, // 19: holdfast.v1.UpdateItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	41, // 20: holdfast.v1.UpdateItemRequest.context:type_name -> holdfast.v1.RequestContext
-	35, // 21: holdfast.v1.UpdateItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	41, // 22: holdfast.v1.DeleteItemRequest.context:type_name -> holdfast.v1.RequestContext
-	41, // 23: holdfast.v1.TakeItemRequest.context:type_name -> holdfast.v1.RequestContext
-	0,  // 24: holdfast.v1.TakeItemResponse.item:type_name -> holdfast.v1.Item
-	38, // 25: holdfast.v1.TakeItemResponse.account_state:type_name -> holdfast.v1.AccountState
-	40, // 26: holdfast.v1.IncrementItemRequest.ttl:type_name -> google.protobuf.Duration
-	35, // 27: holdfast.v1.IncrementItemRequest.expire_time:type_name -> google.protobuf.Timestamp
-	41, // 28: holdfast.v1.IncrementItemRequest.context:type_name -> holdfast.v1.RequestContext
-	22, // 29: holdfast.v1.IncrementItemRequest.increment:type_name -> holdfast.v1.ItemIncrement
-	35, // 30: holdfast.v1.IncrementItemResponse.expire_time:type_name -> google.protobuf.Timestamp
-	41, // 31: holdfast.v1.DeleteCollectionRequest.context:type_name -> holdfast.v1.RequestContext
-	22, // 32: holdfast.v1.ItemWrite.increment:type_name -> holdfast.v1.ItemIncrement
-	23, // 33: holdfast.v1.ItemWrite.update:type_name -> holdfast.v1.ItemUpdate
-	40, // 34: holdfast.v1.ItemWrite.ttl:type_name -> google.protobuf.Duration
-	35, // 35: holdfast.v1.ItemWrite.expire_time:type_name -> google.protobuf.Timestamp
-	21, // 36: holdfast.v1.TransactionPart.conditions:type_name -> holdfast.v1.ItemCondition
-	24, // 37: holdfast.v1.TransactionPart.writes:type_name -> holdfast.v1.ItemWrite
-	39, // 38: holdfast.v1.TransactionPart.account:type_name -> holdfast.v1.Account
-	37, // 39: holdfast.v1.TransactionPart.update_mask:type_name -> google.protobuf.FieldMask
-	33, // 40: holdfast.v1.TransactionPart.set_attributes:type_name -> holdfast.v1.TransactionPart.SetAttributesEntry
-	26, // 41: holdfast.v1.TransactionPart.new_account:type_name -> holdfast.v1.NewAccount
-	39, // 42: holdfast.v1.NewAccount.account:type_name -> holdfast.v1.Account
-	21, // 43: holdfast.v1.TransactRequest.conditions:type_name -> holdfast.v1.ItemCondition
-	24, // 44: holdfast.v1.TransactRequest.writes:type_name -> holdfast.v1.ItemWrite
-	39, // 45: holdfast.v1.TransactRequest.account:type_name -> holdfast.v1.Account
-	37, // 46: holdfast.v1.TransactRequest.update_mask:type_name -> google.protobuf.FieldMask
-	34, // 47: holdfast.v1.TransactRequest.set_attributes:type_name -> holdfast.v1.TransactRequest.SetAttributesEntry
-	42, // 48: holdfast.v1.TransactRequest.identifier_changes:type_name -> holdfast.v1.IdentifierChange
-	41, // 49: holdfast.v1.TransactRequest.context:type_name -> holdfast.v1.RequestContext
-	37, // 50: holdfast.v1.TransactRequest.read_mask:type_name -> google.protobuf.FieldMask
-	25, // 51: holdfast.v1.TransactRequest.parts:type_name -> holdfast.v1.TransactionPart
-	39, // 52: holdfast.v1.TransactResponse.account:type_name -> holdfast.v1.Account
-	27, // 53: holdfast.v1.TransactResponse.parts:type_name -> holdfast.v1.TransactionPartResult
-	0,  // 54: holdfast.v1.TransactResponse.taken:type_name -> holdfast.v1.Item
-	28, // 55: holdfast.v1.BatchTransactRequest.transactions:type_name -> holdfast.v1.TransactRequest
-	32, // 56: holdfast.v1.BatchTransactResponse.results:type_name -> holdfast.v1.BatchTransactResult
-	29, // 57: holdfast.v1.BatchTransactResult.response:type_name -> holdfast.v1.TransactResponse
-	43, // 58: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
-	44, // 59: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	44, // 60: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	1,  // 61: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
-	3,  // 62: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
-	5,  // 63: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
-	7,  // 64: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
-	9,  // 65: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
-	11, // 66: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
-	13, // 67: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
-	15, // 68: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
-	17, // 69: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
-	19, // 70: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
-	28, // 71: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
-	30, // 72: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
-	2,  // 73: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
-	4,  // 74: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
-	6,  // 75: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
-	8,  // 76: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
-	10, // 77: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
-	12, // 78: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
-	14, // 79: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
-	16, // 80: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
-	18, // 81: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
-	20, // 82: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
-	29, // 83: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
-	31, // 84: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
-	73, // [73:85] is the sub-list for method output_type
-	61, // [61:73] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	44, // 0: holdfast.v1.Item.update_time:type_name -> google.protobuf.Timestamp
+	44, // 1: holdfast.v1.Item.expire_time:type_name -> google.protobuf.Timestamp
+	1,  // 2: holdfast.v1.Item.session:type_name -> holdfast.v1.Session
+	44, // 3: holdfast.v1.Session.start_time:type_name -> google.protobuf.Timestamp
+	45, // 4: holdfast.v1.Session.idle_timeout:type_name -> google.protobuf.Duration
+	44, // 5: holdfast.v1.Session.slide_time:type_name -> google.protobuf.Timestamp
+	46, // 6: holdfast.v1.GetItemRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 7: holdfast.v1.GetItemResponse.item:type_name -> holdfast.v1.Item
+	46, // 8: holdfast.v1.LookupItemRequest.consistency:type_name -> holdfast.v1.Consistency
+	47, // 9: holdfast.v1.LookupItemRequest.read_mask:type_name -> google.protobuf.FieldMask
+	0,  // 10: holdfast.v1.LookupItemResponse.item:type_name -> holdfast.v1.Item
+	48, // 11: holdfast.v1.LookupItemResponse.account_state:type_name -> holdfast.v1.AccountState
+	49, // 12: holdfast.v1.LookupItemResponse.account:type_name -> holdfast.v1.Account
+	44, // 13: holdfast.v1.LookupItemResponse.check_time:type_name -> google.protobuf.Timestamp
+	46, // 14: holdfast.v1.BatchGetItemsRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 15: holdfast.v1.BatchGetItemsResponse.items:type_name -> holdfast.v1.Item
+	44, // 16: holdfast.v1.BatchGetItemsResponse.check_time:type_name -> google.protobuf.Timestamp
+	46, // 17: holdfast.v1.ListItemsRequest.consistency:type_name -> holdfast.v1.Consistency
+	0,  // 18: holdfast.v1.ListItemsResponse.items:type_name -> holdfast.v1.Item
+	45, // 19: holdfast.v1.PutItemRequest.ttl:type_name -> google.protobuf.Duration
+	44, // 20: holdfast.v1.PutItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	44, // 21: holdfast.v1.PutItemRequest.restored_update_time:type_name -> google.protobuf.Timestamp
+	50, // 22: holdfast.v1.PutItemRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 23: holdfast.v1.PutItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	45, // 24: holdfast.v1.UpdateItemRequest.ttl:type_name -> google.protobuf.Duration
+	44, // 25: holdfast.v1.UpdateItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	50, // 26: holdfast.v1.UpdateItemRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 27: holdfast.v1.UpdateItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	50, // 28: holdfast.v1.DeleteItemRequest.context:type_name -> holdfast.v1.RequestContext
+	50, // 29: holdfast.v1.TakeItemRequest.context:type_name -> holdfast.v1.RequestContext
+	0,  // 30: holdfast.v1.TakeItemResponse.item:type_name -> holdfast.v1.Item
+	48, // 31: holdfast.v1.TakeItemResponse.account_state:type_name -> holdfast.v1.AccountState
+	45, // 32: holdfast.v1.IncrementItemRequest.ttl:type_name -> google.protobuf.Duration
+	44, // 33: holdfast.v1.IncrementItemRequest.expire_time:type_name -> google.protobuf.Timestamp
+	50, // 34: holdfast.v1.IncrementItemRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 35: holdfast.v1.IncrementItemRequest.increment:type_name -> holdfast.v1.ItemIncrement
+	44, // 36: holdfast.v1.IncrementItemResponse.expire_time:type_name -> google.protobuf.Timestamp
+	50, // 37: holdfast.v1.DeleteCollectionRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 38: holdfast.v1.ItemWrite.increment:type_name -> holdfast.v1.ItemIncrement
+	24, // 39: holdfast.v1.ItemWrite.update:type_name -> holdfast.v1.ItemUpdate
+	45, // 40: holdfast.v1.ItemWrite.ttl:type_name -> google.protobuf.Duration
+	44, // 41: holdfast.v1.ItemWrite.expire_time:type_name -> google.protobuf.Timestamp
+	22, // 42: holdfast.v1.TransactionPart.conditions:type_name -> holdfast.v1.ItemCondition
+	25, // 43: holdfast.v1.TransactionPart.writes:type_name -> holdfast.v1.ItemWrite
+	49, // 44: holdfast.v1.TransactionPart.account:type_name -> holdfast.v1.Account
+	47, // 45: holdfast.v1.TransactionPart.update_mask:type_name -> google.protobuf.FieldMask
+	42, // 46: holdfast.v1.TransactionPart.set_attributes:type_name -> holdfast.v1.TransactionPart.SetAttributesEntry
+	27, // 47: holdfast.v1.TransactionPart.new_account:type_name -> holdfast.v1.NewAccount
+	49, // 48: holdfast.v1.NewAccount.account:type_name -> holdfast.v1.Account
+	22, // 49: holdfast.v1.TransactRequest.conditions:type_name -> holdfast.v1.ItemCondition
+	25, // 50: holdfast.v1.TransactRequest.writes:type_name -> holdfast.v1.ItemWrite
+	49, // 51: holdfast.v1.TransactRequest.account:type_name -> holdfast.v1.Account
+	47, // 52: holdfast.v1.TransactRequest.update_mask:type_name -> google.protobuf.FieldMask
+	43, // 53: holdfast.v1.TransactRequest.set_attributes:type_name -> holdfast.v1.TransactRequest.SetAttributesEntry
+	51, // 54: holdfast.v1.TransactRequest.identifier_changes:type_name -> holdfast.v1.IdentifierChange
+	50, // 55: holdfast.v1.TransactRequest.context:type_name -> holdfast.v1.RequestContext
+	47, // 56: holdfast.v1.TransactRequest.read_mask:type_name -> google.protobuf.FieldMask
+	26, // 57: holdfast.v1.TransactRequest.parts:type_name -> holdfast.v1.TransactionPart
+	49, // 58: holdfast.v1.TransactResponse.account:type_name -> holdfast.v1.Account
+	28, // 59: holdfast.v1.TransactResponse.parts:type_name -> holdfast.v1.TransactionPartResult
+	0,  // 60: holdfast.v1.TransactResponse.taken:type_name -> holdfast.v1.Item
+	29, // 61: holdfast.v1.BatchTransactRequest.transactions:type_name -> holdfast.v1.TransactRequest
+	33, // 62: holdfast.v1.BatchTransactResponse.results:type_name -> holdfast.v1.BatchTransactResult
+	30, // 63: holdfast.v1.BatchTransactResult.response:type_name -> holdfast.v1.TransactResponse
+	52, // 64: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
+	44, // 65: holdfast.v1.SlideSessionRequest.check_time:type_name -> google.protobuf.Timestamp
+	44, // 66: holdfast.v1.SlideSessionResponse.expire_time:type_name -> google.protobuf.Timestamp
+	44, // 67: holdfast.v1.RotateSessionResponse.expire_time:type_name -> google.protobuf.Timestamp
+	50, // 68: holdfast.v1.EndSessionRequest.context:type_name -> holdfast.v1.RequestContext
+	46, // 69: holdfast.v1.GetCollectionRequest.consistency:type_name -> holdfast.v1.Consistency
+	53, // 70: holdfast.v1.GetCollectionResponse.collection:type_name -> holdfast.v1.Collection
+	54, // 71: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	54, // 72: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	2,  // 73: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
+	4,  // 74: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
+	6,  // 75: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
+	8,  // 76: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
+	10, // 77: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
+	12, // 78: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
+	14, // 79: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
+	16, // 80: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
+	18, // 81: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
+	20, // 82: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
+	29, // 83: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
+	31, // 84: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
+	34, // 85: holdfast.v1.ItemService.SlideSession:input_type -> holdfast.v1.SlideSessionRequest
+	36, // 86: holdfast.v1.ItemService.RotateSession:input_type -> holdfast.v1.RotateSessionRequest
+	38, // 87: holdfast.v1.ItemService.EndSession:input_type -> holdfast.v1.EndSessionRequest
+	40, // 88: holdfast.v1.ItemService.GetCollection:input_type -> holdfast.v1.GetCollectionRequest
+	3,  // 89: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
+	5,  // 90: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
+	7,  // 91: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
+	9,  // 92: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
+	11, // 93: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
+	13, // 94: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
+	15, // 95: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
+	17, // 96: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
+	19, // 97: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
+	21, // 98: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
+	30, // 99: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
+	32, // 100: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
+	35, // 101: holdfast.v1.ItemService.SlideSession:output_type -> holdfast.v1.SlideSessionResponse
+	37, // 102: holdfast.v1.ItemService.RotateSession:output_type -> holdfast.v1.RotateSessionResponse
+	39, // 103: holdfast.v1.ItemService.EndSession:output_type -> holdfast.v1.EndSessionResponse
+	41, // 104: holdfast.v1.ItemService.GetCollection:output_type -> holdfast.v1.GetCollectionResponse
+	89, // [89:105] is the sub-list for method output_type
+	73, // [73:89] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_item_service_proto_init() }
@@ -3383,31 +4156,32 @@ func file_holdfast_v1_item_service_proto_init() {
 	file_holdfast_v1_batch_proto_init()
 	file_holdfast_v1_common_proto_init()
 	file_holdfast_v1_method_rules_proto_init()
+	file_holdfast_v1_realm_service_proto_init()
 	file_holdfast_v1_item_service_proto_msgTypes[0].OneofWrappers = []any{
 		(*Item_Data)(nil),
 		(*Item_Json)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[9].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[10].OneofWrappers = []any{
 		(*PutItemRequest_Data)(nil),
 		(*PutItemRequest_Json)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[11].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[12].OneofWrappers = []any{
 		(*UpdateItemRequest_Data)(nil),
 		(*UpdateItemRequest_Json)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[21].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[22].OneofWrappers = []any{
 		(*ItemCondition_Exists)(nil),
 		(*ItemCondition_Etag)(nil),
 		(*ItemCondition_Data)(nil),
 		(*ItemCondition_Json)(nil),
 		(*ItemCondition_AccountActive)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[22].OneofWrappers = []any{}
-	file_holdfast_v1_item_service_proto_msgTypes[23].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[23].OneofWrappers = []any{}
+	file_holdfast_v1_item_service_proto_msgTypes[24].OneofWrappers = []any{
 		(*ItemUpdate_Data)(nil),
 		(*ItemUpdate_Json)(nil),
 	}
-	file_holdfast_v1_item_service_proto_msgTypes[24].OneofWrappers = []any{
+	file_holdfast_v1_item_service_proto_msgTypes[25].OneofWrappers = []any{
 		(*ItemWrite_Data)(nil),
 		(*ItemWrite_Json)(nil),
 		(*ItemWrite_Delete)(nil),
@@ -3415,13 +4189,17 @@ func file_holdfast_v1_item_service_proto_init() {
 		(*ItemWrite_Update)(nil),
 		(*ItemWrite_Take)(nil),
 	}
+	file_holdfast_v1_item_service_proto_msgTypes[36].OneofWrappers = []any{
+		(*RotateSessionRequest_Data)(nil),
+		(*RotateSessionRequest_Json)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_item_service_proto_rawDesc), len(file_holdfast_v1_item_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   35,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -33,6 +33,10 @@ const (
 	ItemService_DeleteCollection_FullMethodName = "/holdfast.v1.ItemService/DeleteCollection"
 	ItemService_Transact_FullMethodName         = "/holdfast.v1.ItemService/Transact"
 	ItemService_BatchTransact_FullMethodName    = "/holdfast.v1.ItemService/BatchTransact"
+	ItemService_SlideSession_FullMethodName     = "/holdfast.v1.ItemService/SlideSession"
+	ItemService_RotateSession_FullMethodName    = "/holdfast.v1.ItemService/RotateSession"
+	ItemService_EndSession_FullMethodName       = "/holdfast.v1.ItemService/EndSession"
+	ItemService_GetCollection_FullMethodName    = "/holdfast.v1.ItemService/GetCollection"
 )
 
 // ItemServiceClient is the client API for ItemService service.
@@ -52,7 +56,9 @@ const (
 // The items of a collection with `sessions` are absent once the sessions of their account have
 // ended. A write that creates one needs `session_stamp`, unless the same transaction deletes or
 // takes a session of that account and collection. Either way, it needs the role LOGIN. Errors:
-// SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
+// SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING. A put with a stamp
+// starts a new session. One without a stamp keeps the ID and the start of the session that it
+// replaces.
 //
 // The items of a collection whose `owner` is the realm have no account. All calls name them with
 // `-` in its place, and so do their responses.
@@ -97,6 +103,20 @@ type ItemServiceClient interface {
 	// Carries out up to 100 independent transactions in one realm, each with its own result. If the
 	// call fails, send it again unchanged: each transaction has its own request id.
 	BatchTransact(ctx context.Context, in *BatchTransactRequest, opts ...grpc.CallOption) (*BatchTransactResponse, error)
+	// Records that a check has found a session in use, which restarts its idle timeout. It never
+	// shortens a session, and keeps its etag. It is idempotent, so no record of the request is kept.
+	// The caller only needs the right to read the collection. Errors: ITEM_NOT_FOUND, ETAG_MISMATCH
+	// (another write came first, so nothing is left to do), UPGRADE_UNFINISHED.
+	SlideSession(ctx context.Context, in *SlideSessionRequest, opts ...grpc.CallOption) (*SlideSessionResponse, error)
+	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
+	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
+	// STORAGE_SHARE_USED, UPGRADE_UNFINISHED.
+	RotateSession(ctx context.Context, in *RotateSessionRequest, opts ...grpc.CallOption) (*RotateSessionResponse, error)
+	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION,
+	// UPGRADE_UNFINISHED.
+	EndSession(ctx context.Context, in *EndSessionRequest, opts ...grpc.CallOption) (*EndSessionResponse, error)
+	// Reads the rules of one collection. The caller must be allowed to read or to write it.
+	GetCollection(ctx context.Context, in *GetCollectionRequest, opts ...grpc.CallOption) (*GetCollectionResponse, error)
 }
 
 type itemServiceClient struct {
@@ -227,6 +247,46 @@ func (c *itemServiceClient) BatchTransact(ctx context.Context, in *BatchTransact
 	return out, nil
 }
 
+func (c *itemServiceClient) SlideSession(ctx context.Context, in *SlideSessionRequest, opts ...grpc.CallOption) (*SlideSessionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SlideSessionResponse)
+	err := c.cc.Invoke(ctx, ItemService_SlideSession_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *itemServiceClient) RotateSession(ctx context.Context, in *RotateSessionRequest, opts ...grpc.CallOption) (*RotateSessionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RotateSessionResponse)
+	err := c.cc.Invoke(ctx, ItemService_RotateSession_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *itemServiceClient) EndSession(ctx context.Context, in *EndSessionRequest, opts ...grpc.CallOption) (*EndSessionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndSessionResponse)
+	err := c.cc.Invoke(ctx, ItemService_EndSession_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *itemServiceClient) GetCollection(ctx context.Context, in *GetCollectionRequest, opts ...grpc.CallOption) (*GetCollectionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetCollectionResponse)
+	err := c.cc.Invoke(ctx, ItemService_GetCollection_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ItemServiceServer is the server API for ItemService service.
 // All implementations must embed UnimplementedItemServiceServer
 // for forward compatibility.
@@ -244,7 +304,9 @@ func (c *itemServiceClient) BatchTransact(ctx context.Context, in *BatchTransact
 // The items of a collection with `sessions` are absent once the sessions of their account have
 // ended. A write that creates one needs `session_stamp`, unless the same transaction deletes or
 // takes a session of that account and collection. Either way, it needs the role LOGIN. Errors:
-// SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING.
+// SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING. A put with a stamp
+// starts a new session. One without a stamp keeps the ID and the start of the session that it
+// replaces.
 //
 // The items of a collection whose `owner` is the realm have no account. All calls name them with
 // `-` in its place, and so do their responses.
@@ -289,6 +351,20 @@ type ItemServiceServer interface {
 	// Carries out up to 100 independent transactions in one realm, each with its own result. If the
 	// call fails, send it again unchanged: each transaction has its own request id.
 	BatchTransact(context.Context, *BatchTransactRequest) (*BatchTransactResponse, error)
+	// Records that a check has found a session in use, which restarts its idle timeout. It never
+	// shortens a session, and keeps its etag. It is idempotent, so no record of the request is kept.
+	// The caller only needs the right to read the collection. Errors: ITEM_NOT_FOUND, ETAG_MISMATCH
+	// (another write came first, so nothing is left to do), UPGRADE_UNFINISHED.
+	SlideSession(context.Context, *SlideSessionRequest) (*SlideSessionResponse, error)
+	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
+	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
+	// STORAGE_SHARE_USED, UPGRADE_UNFINISHED.
+	RotateSession(context.Context, *RotateSessionRequest) (*RotateSessionResponse, error)
+	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION,
+	// UPGRADE_UNFINISHED.
+	EndSession(context.Context, *EndSessionRequest) (*EndSessionResponse, error)
+	// Reads the rules of one collection. The caller must be allowed to read or to write it.
+	GetCollection(context.Context, *GetCollectionRequest) (*GetCollectionResponse, error)
 	mustEmbedUnimplementedItemServiceServer()
 }
 
@@ -334,6 +410,18 @@ func (UnimplementedItemServiceServer) Transact(context.Context, *TransactRequest
 }
 func (UnimplementedItemServiceServer) BatchTransact(context.Context, *BatchTransactRequest) (*BatchTransactResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchTransact not implemented")
+}
+func (UnimplementedItemServiceServer) SlideSession(context.Context, *SlideSessionRequest) (*SlideSessionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SlideSession not implemented")
+}
+func (UnimplementedItemServiceServer) RotateSession(context.Context, *RotateSessionRequest) (*RotateSessionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RotateSession not implemented")
+}
+func (UnimplementedItemServiceServer) EndSession(context.Context, *EndSessionRequest) (*EndSessionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndSession not implemented")
+}
+func (UnimplementedItemServiceServer) GetCollection(context.Context, *GetCollectionRequest) (*GetCollectionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetCollection not implemented")
 }
 func (UnimplementedItemServiceServer) mustEmbedUnimplementedItemServiceServer() {}
 func (UnimplementedItemServiceServer) testEmbeddedByValue()                     {}
@@ -572,6 +660,78 @@ func _ItemService_BatchTransact_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ItemService_SlideSession_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SlideSessionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ItemServiceServer).SlideSession(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ItemService_SlideSession_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ItemServiceServer).SlideSession(ctx, req.(*SlideSessionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ItemService_RotateSession_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RotateSessionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ItemServiceServer).RotateSession(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ItemService_RotateSession_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ItemServiceServer).RotateSession(ctx, req.(*RotateSessionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ItemService_EndSession_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndSessionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ItemServiceServer).EndSession(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ItemService_EndSession_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ItemServiceServer).EndSession(ctx, req.(*EndSessionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ItemService_GetCollection_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetCollectionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ItemServiceServer).GetCollection(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ItemService_GetCollection_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ItemServiceServer).GetCollection(ctx, req.(*GetCollectionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ItemService_ServiceDesc is the grpc.ServiceDesc for ItemService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -626,6 +786,22 @@ var ItemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BatchTransact",
 			Handler:    _ItemService_BatchTransact_Handler,
+		},
+		{
+			MethodName: "SlideSession",
+			Handler:    _ItemService_SlideSession_Handler,
+		},
+		{
+			MethodName: "RotateSession",
+			Handler:    _ItemService_RotateSession_Handler,
+		},
+		{
+			MethodName: "EndSession",
+			Handler:    _ItemService_EndSession_Handler,
+		},
+		{
+			MethodName: "GetCollection",
+			Handler:    _ItemService_GetCollection_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

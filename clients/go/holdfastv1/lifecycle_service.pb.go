@@ -1266,7 +1266,9 @@ type EndSessionsRequest struct {
 	// A UUIDv7. A retry must send the same one, or it also ends the sessions that have begun since.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
-	Context       *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
+	Context *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
+	// The one session that goes on, for "log out all other devices". Releases before 0.7.0 ignore it.
+	KeptSession   *KeptSession `protobuf:"bytes,4,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1318,6 +1320,13 @@ func (x *EndSessionsRequest) GetRequestId() string {
 func (x *EndSessionsRequest) GetContext() *RequestContext {
 	if x != nil {
 		return x.Context
+	}
+	return nil
+}
+
+func (x *EndSessionsRequest) GetKeptSession() *KeptSession {
+	if x != nil {
+		return x.KeptSession
 	}
 	return nil
 }
@@ -1381,7 +1390,7 @@ var File_holdfast_v1_lifecycle_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\n" +
-	"#holdfast/v1/lifecycle_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xb2\x03\n" +
+	"#holdfast/v1/lifecycle_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a\x18holdfast/v1/common.proto\x1a$holdfast/v1/credential_service.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xb2\x03\n" +
 	"\x15AddRestrictionRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x18\n" +
 	"\x04code\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x04code\x12=\n" +
@@ -1472,12 +1481,13 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\x11UndoMergeResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\x90\x01\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xd3\x01\n" +
 	"\x12EndSessionsRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12#\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
-	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"^\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12A\n" +
+	"\fkept_session\x18\x04 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"^\n" +
 	"\x13EndSessionsResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken2\x98\t\n" +
@@ -1539,6 +1549,7 @@ var file_holdfast_v1_lifecycle_service_proto_goTypes = []any{
 	(*fieldmaskpb.FieldMask)(nil),     // 21: google.protobuf.FieldMask
 	(*Account)(nil),                   // 22: holdfast.v1.Account
 	(*Consistency)(nil),               // 23: holdfast.v1.Consistency
+	(*KeptSession)(nil),               // 24: holdfast.v1.KeptSession
 }
 var file_holdfast_v1_lifecycle_service_proto_depIdxs = []int32{
 	18, // 0: holdfast.v1.AddRestrictionRequest.expire_time:type_name -> google.protobuf.Timestamp
@@ -1568,29 +1579,30 @@ var file_holdfast_v1_lifecycle_service_proto_depIdxs = []int32{
 	21, // 24: holdfast.v1.UndoMergeRequest.read_mask:type_name -> google.protobuf.FieldMask
 	22, // 25: holdfast.v1.UndoMergeResponse.account:type_name -> holdfast.v1.Account
 	20, // 26: holdfast.v1.EndSessionsRequest.context:type_name -> holdfast.v1.RequestContext
-	0,  // 27: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
-	2,  // 28: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
-	4,  // 29: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
-	6,  // 30: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
-	8,  // 31: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
-	10, // 32: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
-	16, // 33: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
-	12, // 34: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
-	14, // 35: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
-	1,  // 36: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
-	3,  // 37: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
-	5,  // 38: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
-	7,  // 39: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
-	9,  // 40: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
-	11, // 41: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
-	17, // 42: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
-	13, // 43: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
-	15, // 44: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
-	36, // [36:45] is the sub-list for method output_type
-	27, // [27:36] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	24, // 27: holdfast.v1.EndSessionsRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	0,  // 28: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
+	2,  // 29: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
+	4,  // 30: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
+	6,  // 31: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
+	8,  // 32: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
+	10, // 33: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
+	16, // 34: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
+	12, // 35: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
+	14, // 36: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
+	1,  // 37: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
+	3,  // 38: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
+	5,  // 39: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
+	7,  // 40: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
+	9,  // 41: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
+	11, // 42: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
+	17, // 43: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
+	13, // 44: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
+	15, // 45: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
+	37, // [37:46] is the sub-list for method output_type
+	28, // [28:37] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_lifecycle_service_proto_init() }
@@ -1600,6 +1612,7 @@ func file_holdfast_v1_lifecycle_service_proto_init() {
 	}
 	file_holdfast_v1_account_proto_init()
 	file_holdfast_v1_common_proto_init()
+	file_holdfast_v1_credential_service_proto_init()
 	file_holdfast_v1_method_rules_proto_init()
 	file_holdfast_v1_lifecycle_service_proto_msgTypes[0].OneofWrappers = []any{
 		(*AddRestrictionRequest_ExpireTime)(nil),

@@ -719,9 +719,13 @@ type ExportPersonalDataRequest struct {
 	// How fresh the export must be. Unset: linearizable.
 	Consistency *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Actor and reason, for the audit log.
-	Context       *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Context *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
+	// Sessions come with their values, such as devices and addresses, but still without their keys.
+	// Set it only if no value has a secret. The caller must be allowed to read their collections.
+	// Releases before 0.7.0 ignore it.
+	IncludeSessionValues bool `protobuf:"varint,4,opt,name=include_session_values,json=includeSessionValues,proto3" json:"include_session_values,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *ExportPersonalDataRequest) Reset() {
@@ -775,6 +779,13 @@ func (x *ExportPersonalDataRequest) GetContext() *RequestContext {
 	return nil
 }
 
+func (x *ExportPersonalDataRequest) GetIncludeSessionValues() bool {
+	if x != nil {
+		return x.IncludeSessionValues
+	}
+	return false
+}
+
 // One message of ExportPersonalData. Each has only one of the lists. All `accounts` come first,
 // then all `changes`, then all `items`. The export is complete if the stream ends without an error.
 type ExportPersonalDataResponse struct {
@@ -784,7 +795,8 @@ type ExportPersonalDataResponse struct {
 	// The changes that are still kept: for each account its own, then those of its items, newest
 	// first.
 	Changes []*AccountChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
-	// The items. Those of `withheld_collections` have no value and no key in their name.
+	// The items. Those of `withheld_collections` have no key in their name, and no value unless
+	// `include_session_values` applies.
 	Items []*Item `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty"`
 	// The collections that are secret (`Collection.secret`) or no longer declared. They may hold what
 	// lets a person in, such as tokens. Set in the first message.
@@ -2556,11 +2568,12 @@ const file_holdfast_v1_privacy_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12!\n" +
-	"\fdecrypt_only\x18\x04 \x01(\bR\vdecryptOnly:\x04\x90\x8a#\x01\"\xb4\x01\n" +
+	"\fdecrypt_only\x18\x04 \x01(\bR\vdecryptOnly:\x04\x90\x8a#\x01\"\xf0\x01\n" +
 	"\x19ExportPersonalDataRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12@\n" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\x12;\n" +
-	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"\xd2\x02\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12:\n" +
+	"\x16include_session_values\x18\x04 \x01(\bB\x04\xe2A\x01\x01R\x14includeSessionValues\"\xd2\x02\n" +
 	"\x1aExportPersonalDataResponse\x128\n" +
 	"\baccounts\x18\x01 \x03(\v2\x1c.holdfast.v1.PersonalAccountR\baccounts\x124\n" +
 	"\achanges\x18\x02 \x03(\v2\x1a.holdfast.v1.AccountChangeR\achanges\x12'\n" +

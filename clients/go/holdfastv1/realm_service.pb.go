@@ -868,7 +868,8 @@ type Collection struct {
 	ValueBytesMax uint32 `protobuf:"varint,4,opt,name=value_bytes_max,json=valueBytesMax,proto3" json:"value_bytes_max,omitempty"`
 	// Maximum number of items per account. 0: 10,000, or 1,000,000,000 if the realm is the owner.
 	ItemsMax uint64 `protobuf:"varint,5,opt,name=items_max,json=itemsMax,proto3" json:"items_max,omitempty"`
-	// An item without an expiry of its own expires after this time. Unset: never.
+	// An item without an expiry of its own expires after this time. Unset: never. For sessions, this
+	// is the idle timeout.
 	DefaultTtl *durationpb.Duration `protobuf:"bytes,6,opt,name=default_ttl,json=defaultTtl,proto3" json:"default_ttl,omitempty"`
 	// Whether its changes enter the feed and the history, with their keys but without values.
 	Feed bool `protobuf:"varint,7,opt,name=feed,proto3" json:"feed,omitempty"`
@@ -887,9 +888,12 @@ type Collection struct {
 	// Unspecified: this and the next two fields stay as they were, or ACCOUNT. Releases before 0.5.0
 	// ignore it. They refuse the request if its mask also has the path `config.collections.owner`.
 	Owner CollectionOwner `protobuf:"varint,11,opt,name=owner,proto3,enum=holdfast.v1.CollectionOwner" json:"owner,omitempty"`
-	// Only with the owner REALM: the longest lifetime that a write may give an item. Unset:
-	// `default_ttl`, or no limit with `no_personal_data`. It also applies in place of an unset
-	// `default_ttl`.
+	// With the owner REALM: the longest lifetime that a write may give an item. Unset: `default_ttl`,
+	// or no limit with `no_personal_data`. It also applies in place of an unset `default_ttl`.
+	//
+	// With `sessions`: the absolute timeout. A session ends this long after its start, and a write
+	// with a longer `ttl` is refused. A change also applies to the sessions that exist, but brings
+	// none back. Unset: as it was. 0: no limit. Errors: UPGRADE_UNFINISHED.
 	TtlMax *durationpb.Duration `protobuf:"bytes,12,opt,name=ttl_max,json=ttlMax,proto3" json:"ttl_max,omitempty"`
 	// Only with the owner REALM: declares that no key or value is about a person. No purge of an
 	// account reaches the realm's items, so they need a longest lifetime or this declaration.
@@ -899,7 +903,12 @@ type Collection struct {
 	// cannot have `feed`. They have unique keys, are secret, and a merge deletes them. Releases before
 	// 0.6.0 ignore this field. They refuse the request if its mask also has the path
 	// `config.collections.sessions`.
-	Sessions      *bool `protobuf:"varint,14,opt,name=sessions,proto3,oneof" json:"sessions,omitempty"`
+	Sessions *bool `protobuf:"varint,14,opt,name=sessions,proto3,oneof" json:"sessions,omitempty"`
+	// Only with `sessions` and an `items_max` of at most 32: a login at the limit ends the oldest
+	// session, and is not refused. The limit then counts logins and other sessions apart. Unset: as
+	// it was, or false. Releases before 0.7.0 ignore this field. They refuse the request if its mask
+	// also has the path `config.collections.evict_oldest`. Errors: UPGRADE_UNFINISHED.
+	EvictOldest   *bool `protobuf:"varint,15,opt,name=evict_oldest,json=evictOldest,proto3,oneof" json:"evict_oldest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1028,6 +1037,13 @@ func (x *Collection) GetNoPersonalData() bool {
 func (x *Collection) GetSessions() bool {
 	if x != nil && x.Sessions != nil {
 		return *x.Sessions
+	}
+	return false
+}
+
+func (x *Collection) GetEvictOldest() bool {
+	if x != nil && x.EvictOldest != nil {
+		return *x.EvictOldest
 	}
 	return false
 }
@@ -2200,7 +2216,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x1eattribute_removals_per_day_max\x18\x04 \x01(\x04R\x1aattributeRemovalsPerDayMax\x1aX\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xf0\x04\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xa9\x05\n" +
 	"\n" +
 	"Collection\x120\n" +
 	"\n" +
@@ -2221,10 +2237,12 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x05owner\x18\v \x01(\x0e2\x1c.holdfast.v1.CollectionOwnerR\x05owner\x122\n" +
 	"\attl_max\x18\f \x01(\v2\x19.google.protobuf.DurationR\x06ttlMax\x12(\n" +
 	"\x10no_personal_data\x18\r \x01(\bR\x0enoPersonalData\x12\x1f\n" +
-	"\bsessions\x18\x0e \x01(\bH\x02R\bsessions\x88\x01\x01B\t\n" +
+	"\bsessions\x18\x0e \x01(\bH\x02R\bsessions\x88\x01\x01\x12&\n" +
+	"\fevict_oldest\x18\x0f \x01(\bH\x03R\vevictOldest\x88\x01\x01B\t\n" +
 	"\a_secretB\x0e\n" +
 	"\f_unique_keysB\v\n" +
-	"\t_sessions\"h\n" +
+	"\t_sessionsB\x0f\n" +
+	"\r_evict_oldest\"h\n" +
 	"\x05Share\x125\n" +
 	"\x17requests_per_second_max\x18\x01 \x01(\rR\x14requestsPerSecondMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x02 \x01(\x04R\x0estoredBytesMax\"m\n" +

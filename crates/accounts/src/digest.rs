@@ -112,7 +112,7 @@ impl Hash {
             Operation::Mirror(mirroring) => self.mirroring(&mirroring.row),
             Operation::Privacy(change) => self.privacy(change),
             // These have no request id, so their digest is never stored.
-            Operation::Tidy(_) | Operation::Expire(_) => self.tag(41),
+            Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => self.tag(41),
         }
     }
 

@@ -135,6 +135,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Transact(transaction) => operation::transact(draft, transaction),
         Operation::Tidy(step) => operation::tidy(draft, step),
         Operation::Expire(step) => operation::expire(draft, step),
+        Operation::ExpireSession { place, deadline } => operation::expire_session(draft, place, *deadline),
         Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,

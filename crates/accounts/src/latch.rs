@@ -68,6 +68,7 @@ pub fn latch_keys(request: &Request, config: &RealmConfig) -> Vec<RowKey> {
         | Operation::Transact(_)
         | Operation::Tidy(_)
         | Operation::Expire(_)
+        | Operation::ExpireSession { .. }
         | Operation::Mirror(_)
         | Operation::Privacy(_) => {}
     }

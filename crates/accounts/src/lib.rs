@@ -101,10 +101,11 @@ pub use request::{
     IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ItemAction, ItemCondition, ItemStep, Login,
     Lost, Mirroring, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier, NewSecrets,
     NewVerification, NewVerificationCode, Operation, Part, Past, Privacy, Redemption, Reinstatement,
-    ReplaceCredential, Request, SourceRow, StepPath, Tidy, Transaction, Update, Use, UsedCredential,
+    ReplaceCredential, Request, SessionAction, SourceRow, StepPath, Tidy, Transaction, Update, Use,
+    UsedCredential,
 };
 pub use retention::{Expired, expired, expired_attributes};
-pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, kind};
+pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};
 pub use search::{IndexedValue, Search, Wanted, indexed_values, search_field, searched_text};
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::{record_bytes, usage_of};

@@ -22,7 +22,10 @@ pub enum Lifecycle {
         deadline: Millis,
     },
     /// Ends all sessions of the account.
-    EndSessions,
+    EndSessions {
+        /// See [`Operation::kept_session`](crate::Operation::kept_session).
+        kept_session: Option<holdfast_types::ItemPlace>,
+    },
     /// Keeps the account from being purged. A second hold for the same case replaces the first.
     PlaceLegalHold {
         /// The case.

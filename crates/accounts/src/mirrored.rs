@@ -25,7 +25,7 @@ pub(crate) fn admit<E>(config: &RealmConfig, request: &Request) -> Result<(), St
             !all.changes_account() && all.parts.iter().all(|part| !part.transaction.changes_account())
         }
         Operation::Lifecycle(
-            Lifecycle::EndSessions
+            Lifecycle::EndSessions { .. }
             | Lifecycle::PlaceLegalHold { .. }
             | Lifecycle::LiftLegalHold { .. }
             | Lifecycle::PurgeNow { .. },

@@ -1,6 +1,6 @@
 //! Checks the rules of a realm.
 
-use holdfast_types::{Collection, FieldViolation, IdentifierKind, OnMerge, RealmConfig};
+use holdfast_types::{Collection, FieldViolation, IdentifierKind, OnMerge, RealmConfig, SessionRules};
 
 use crate::limits::{
     CALLER_SHARES_MAX, COLLECTIONS_MAX, DELETION_GRACE_MS_MAX, LOGIN_LOCKOUT_MS_MAX, PURPOSES_MAX,
@@ -30,10 +30,25 @@ fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation
 
 /// What is wrong with a collection of sessions.
 fn of_sessions(rules: &Collection) -> Option<(&'static str, &'static str)> {
-    Some(match rules {
-        Collection { sessions: false, .. } => return None,
+    let SessionRules {
+        lifetime_max_ms,
+        evicts,
+        ..
+    } = rules.session_rules;
+    Some(match rules.sessions {
+        false if lifetime_max_ms.is_some() => (
+            "owner",
+            "must be REALM with `ttl_max`, unless the collection has `sessions`",
+        ),
+        false if evicts => ("evict_oldest", "is only for a collection with `sessions`"),
+        false => return None,
         _ if rules.of_realm.is_some() => ("owner", "must be ACCOUNT for sessions"),
         _ if rules.default_ttl_ms.is_none() => ("default_ttl", "is required, because sessions must expire"),
+        _ if lifetime_max_ms.is_some_and(|max| rules.default_ttl_ms > Some(max)) => (
+            "default_ttl",
+            "is the idle timeout, and must be at most the absolute timeout in `ttl_max`",
+        ),
+        _ if evicts && !rules.lists_logins() => ("items_max", "must be at most 32 with `evict_oldest`"),
         _ if !rules.unique_keys => ("unique_keys", "must be true, because its key finds a session"),
         _ if rules.secret != Some(true) => ("secret", "must be true, because a session lets a person in"),
         _ if rules.on_merge != OnMerge::Delete => ("on_merge", "must be DELETE for sessions"),

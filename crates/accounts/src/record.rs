@@ -88,8 +88,8 @@ pub struct ItemsDone {
     pub revision: u64,
     /// When the last item expires that it has written or taken.
     pub expire_time: Option<Millis>,
-    /// The value of the counter that it has added to, or the revision of the item that it has
-    /// taken.
+    /// The value of the counter that it has added to, the revision of the item that it has taken,
+    /// or how many sessions it has ended by their ID.
     pub number: i64,
     /// The sums of the increments among its `writes`, in the order of the request.
     pub counters: Vec<i64>,

@@ -16,7 +16,9 @@ use holdfast_types::{
 use crate::{Lifecycle, RestrictionTerms};
 
 pub use identifiers::{IdentifierOperation, NewVerificationCode, Redemption};
-pub use items::{Expire, Expiry, ItemAction, ItemCondition, ItemStep, Part, StepPath, Tidy, Transaction};
+pub use items::{
+    Expire, Expiry, ItemAction, ItemCondition, ItemStep, Part, SessionAction, StepPath, Tidy, Transaction,
+};
 pub use moving::{CredentialTimes, Mirroring, NewSecrets, SourceRow};
 pub use privacy::{Lost, NewConsent, Privacy, Reinstatement};
 
@@ -118,6 +120,14 @@ pub enum Operation {
     Tidy(Tidy),
     /// Removes some expired items of the realm. Holdfast sends this without a request id.
     Expire(Expire),
+    /// Removes a session at its deadline, or gives it a later one. Holdfast sends this without a
+    /// request id.
+    ExpireSession {
+        /// The session.
+        place: ItemPlace,
+        /// The deadline that is due.
+        deadline: Millis,
+    },
     /// Records consent, applies retention, or repeats an erasure.
     Privacy(Privacy),
 }
@@ -148,7 +158,8 @@ impl Operation {
     pub fn kept_session(&self) -> Option<&ItemPlace> {
         match self {
             Operation::ReplaceCredential(ReplaceCredential { kept_session, .. })
-            | Operation::RevokeCredential { kept_session, .. } => kept_session.as_ref(),
+            | Operation::RevokeCredential { kept_session, .. }
+            | Operation::Lifecycle(Lifecycle::EndSessions { kept_session }) => kept_session.as_ref(),
             _ => None,
         }
     }
@@ -171,6 +182,7 @@ impl Operation {
             self,
             Operation::Tidy(_)
                 | Operation::Expire(_)
+                | Operation::ExpireSession { .. }
                 | Operation::RecordLogin(Login { succeeded: false, .. } | Login { session: None, .. })
                 | Operation::Lifecycle(Lifecycle::EndRestrictions { .. })
                 | Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes | Privacy::GiveUp(_))
@@ -214,6 +226,12 @@ impl Operation {
     /// Whether it only compares. It then writes nothing, not even a record of itself.
     pub(crate) fn compares(&self) -> bool {
         matches!(self, Operation::Mirror(Mirroring { generation: None, .. }))
+    }
+
+    /// Whether it slides a session. That is idempotent, so it needs no record of itself.
+    pub fn slides(&self) -> bool {
+        let is_slide = |step: &ItemStep| matches!(step.action, ItemAction::Session(SessionAction::Slide(_)));
+        matches!(self, Operation::Transact(transaction) if transaction.steps.iter().any(is_slide))
     }
 
     /// Whether it mirrors, compares, or brings the secrets of an export.

@@ -134,6 +134,8 @@ rows! {
         Item: ItemKey => Item;
         /// When an item of the realm expires, with the size of its value in whole KiB.
         Expiry: ExpiryKey => u64;
+        /// When expiry visits a session next.
+        SessionDue: SessionDueKey => ();
     }
 
     beside an account {
@@ -169,9 +171,12 @@ pub struct RequestKey {
 }
 
 impl RequestKey {
-    /// The key for the record of this request. `None` if it has no request id, or only compares.
+    /// The key for the record of this request. `None` if it has no request id, or needs no record.
     pub fn of(request: &Request) -> Option<Self> {
-        let id = request.request_id.filter(|_| !request.operation.compares())?;
+        let operation = &request.operation;
+        let id = request
+            .request_id
+            .filter(|_| !operation.compares() && !operation.slides())?;
         Some(RequestKey {
             home: request.account.clone(),
             request: id,
@@ -220,6 +225,15 @@ pub struct ExpiryKey {
     pub place: ItemPlace,
 }
 
+/// The key of a session's deadline.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionDueKey {
+    /// When it passes, in the time that has certainly passed.
+    pub deadline: Millis,
+    /// The session.
+    pub item: ItemKey,
+}
+
 /// The key of a revision that a legal hold keeps.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeldKey {
@@ -251,11 +265,13 @@ mod tests {
             RowKind::Account,
             // These rows end with their holds, and a hold prevents the purge.
             RowKind::Held,
-            // The purge hides the items, and a pass then deletes both kinds.
+            // The purge hides the items, and a pass then deletes these kinds.
             RowKind::Inventory,
             RowKind::Item,
             // It is quarantined.
             RowKind::Claim,
+            // It goes with its item.
+            RowKind::SessionDue,
             // The change log is trimmed by age and size.
             RowKind::Change,
             // Both are derived from the account's row, and a tombstone has none.

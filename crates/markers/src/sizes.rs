@@ -57,3 +57,10 @@ pub const TIME_SERVER_WAIT_MS: u64 = real_or_simulated(900_000, 60_000);
 
 /// How far the archived log is examined is stored after this many files.
 pub const EXAMINED_FILES: usize = real_or_simulated(1_000, 2);
+
+/// A slide records the use of its account for retention if the last record is this old, in
+/// milliseconds.
+pub const ACCOUNT_USE_RESOLUTION_MS: u64 = real_or_simulated(3_600_000, 1_000);
+
+/// The shortest time after which retention may delete an unused account, in milliseconds.
+pub const INACTIVE_MS_MIN: u64 = real_or_simulated(86_400_000, 4_000);

@@ -50,6 +50,8 @@ const DUTIES: &[Row] = &[
         |_, duty| log_clock::keep(&duty.writer).boxed()),
     ("due_changes", UnfencedLeader, SWEEP, Lane::with_deadline,
         |parts, duty| due::make_due(&parts.calls, duty).boxed()),
+    ("session_expiry", UnfencedLeader, SWEEP, Lane::with_deadline,
+        |parts, duty| due::expire_sessions(&parts.calls, duty).boxed()),
     ("realm_purges", UnfencedLeader, SWEEP, Lane::with_deadline,
         |_, duty| realms::purge_due(duty).boxed()),
     ("retention", UnfencedLeader, SWEEP, Lane::with_deadline,

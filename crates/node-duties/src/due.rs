@@ -2,6 +2,7 @@
 //! time to undo a merge, and the steps that remove items.
 
 mod pace;
+mod sessions;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
 use self::pace::Pace;
+pub use self::sessions::expire_sessions;
 use super::runner::{Duty, is_temporary};
 use super::{PROPOSAL_TIMEOUT, tidying};
 

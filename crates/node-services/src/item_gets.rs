@@ -12,6 +12,7 @@ use holdfast_wire::convert::accounts::{state, to_message};
 use holdfast_wire::convert::items::{self as messages, GetItems, LookupItem};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
@@ -60,7 +61,7 @@ impl Query for GetItems {
             item.expire_time,
         );
         let response = v1::GetItemResponse {
-            item: Some(messages::to_message(name, item)),
+            item: Some(on.fresh.item_message(name, &self.keys[0].place, item)),
             consistency_token: on.token.clone(),
         };
         Ok(Found {
@@ -112,7 +113,8 @@ impl Query for LookupItem {
         if self.mask.is_some() {
             return Ok(None);
         }
-        let known = shard.lookups.get(&on.fresh, &self.place, on.clock, &on.token);
+        let of_this_call = (&on.token, || timestamp(on.check_time()));
+        let known = shard.lookups.get(&on.fresh, &self.place, on.clock, of_this_call);
         Ok(known.map(|(bytes, end)| Found {
             response: Ready::Bytes(bytes),
             end,
@@ -145,8 +147,10 @@ impl Query for LookupItem {
         );
         let rules = on.fresh.realm().config.collections.get(&self.place.collection);
         let masked = self.mask.as_ref().zip(account);
+        let item = on.fresh.item_message(name, &self.place, item);
+        let check_time = item.session.as_ref().map(|_| timestamp(on.check_time()));
         let mut response = v1::LookupItemResponse {
-            item: Some(messages::to_message(name, item)),
+            item: Some(item),
             account_id: id.as_str().to_owned(),
             account_state: state(account_state).into(),
             account: masked.map(|(mask, account)| mask.apply(to_message(&self.realm, *account))),
@@ -161,7 +165,7 @@ impl Query for LookupItem {
                 .lookups
                 .put(&on.fresh, &self.place, &response, end, rows);
         }
-        response.consistency_token = on.token.clone();
+        (response.consistency_token, response.check_time) = (on.token.clone(), check_time);
         Ok(Found {
             response: Encoded::from(response).into(),
             end,

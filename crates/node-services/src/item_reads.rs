@@ -1,4 +1,4 @@
-//! BatchGetItems and ListItems, and what they share with the reads of one item in `item_gets`.
+//! BatchGetItems, ListItems and GetCollection, and what they share with `item_gets`.
 //!
 //! A get reads two neighbouring rows, the item and its account's inventory, however many items the
 //! account has. A page of a list is a range of keys in one view. It ends after a limited number of
@@ -25,6 +25,7 @@ use holdfast_types::{
 };
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::items::{self as messages, GetItems, ListItems};
+use holdfast_wire::convert::{self, time};
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 use prost::Message;
@@ -115,6 +116,21 @@ pub(super) fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     }
 }
 
+impl Read for v1::GetCollectionRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
+        let (realm, freshness) = messages::get_collection(&self)?;
+        let fresh = fresh_rows(&calls.shard, &realm, &freshness, call.deadline).await?;
+        let rules = declared(&fresh, &self.collection, false, || "collection".to_owned())?;
+        let require =
+            |how| collections::require(&calls.shard, &call.caller, fresh.realm(), &self.collection, how);
+        require(Use::Write).or_else(|_| require(Use::Read))?;
+        Ok(v1::GetCollectionResponse {
+            collection: Some(convert::collections::to_message(rules)),
+            consistency_token: fresh.token(),
+        })
+    }
+}
+
 impl Read for v1::BatchGetItemsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let get = messages::batch_get_items(&self)?;
@@ -155,7 +171,10 @@ async fn batch(
                     } else {
                         name.clone()
                     };
-                    let item = messages::to_message(shown, item);
+                    let item = fresh.item_message(shown, &key.place, item);
+                    if item.session.is_some() && answer.check_time.is_none() {
+                        answer.check_time = Some(time::timestamp(clock.max(fresh.now())));
+                    }
                     bytes += item.encoded_len();
                     match bytes <= ANSWER_BYTES {
                         true => answer.items.push(item),
@@ -281,8 +300,8 @@ impl Page<'_> {
                 && self.has(&key, &item).await?
             {
                 end = first_end(end, &item);
-                let item =
-                    messages::to_message(messages::item_name(&list.realm, &key.account, &key.place), item);
+                let name = messages::item_name(&list.realm, &key.account, &key.place);
+                let item = fresh.item_message(name, &key.place, item);
                 bytes += item.encoded_len();
                 answer.items.push(item);
             }

@@ -1,5 +1,5 @@
 //! ItemService, and its changes. Each is a transaction. `item_gets` and `item_reads` have
-//! the reads.
+//! the reads, and `sessions` has EndSession.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -39,6 +39,10 @@ impl ItemService for Service {
         mutate delete_collection(DeleteCollectionRequest), transactions::delete_collection;
         mutate transact(TransactRequest), transactions::transact;
         mutate batch_transact(BatchTransactRequest), transactions::batch_transact;
+        mutate slide_session(SlideSessionRequest), transactions::slide_session;
+        mutate rotate_session(RotateSessionRequest), transactions::rotate_session;
+        mutate end_session(EndSessionRequest), transactions::end_session;
+        read get_collection(GetCollectionRequest);
     }
 }
 
@@ -63,12 +67,12 @@ impl Asked {
 }
 
 macro_rules! item_mutations {
-    ($($request:ident => $convert:ident, $respond:expr $(, if $has_stamp:expr)?;)*) => {
+    ($($request:ident => $convert:ident, $respond:expr $(, needs $feature:expr)?;)*) => {
         $(
             impl OnLeader<Service> for v1::$request {
                 $(fn feature(&self) -> Option<Feature> {
-                    let has_stamp: fn(&Self) -> bool = $has_stamp;
-                    has_stamp(self).then_some(Feature::Sessions)
+                    let feature: fn(&Self) -> Option<Feature> = $feature;
+                    feature(self)
                 })?
 
                 async fn run(
@@ -90,21 +94,48 @@ macro_rules! item_mutations {
 }
 
 item_mutations! {
-    PutItemRequest => put_item, put, if |put| !put.session_stamp.is_empty();
+    PutItemRequest => put_item, put, needs |put| (!put.session_stamp.is_empty()).then_some(Feature::Sessions);
     UpdateItemRequest => update_item, updated;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
     TakeItemRequest => take_item, taken;
     IncrementItemRequest => increment_item, incremented;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
-    TransactRequest => transact, transacted, if has_stamp;
+    TransactRequest => transact, transacted, needs feature_of;
+    SlideSessionRequest => slide_session, slid, needs |_| Some(Feature::WholeSessions);
+    RotateSessionRequest => rotate_session, rotated, needs |_| Some(Feature::WholeSessions);
 }
 
-fn has_stamp(request: &v1::TransactRequest) -> bool {
+fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
     let of_parts = request.parts.iter().flat_map(|part| &part.writes);
-    of_parts
+    let stamped = of_parts
         .chain(&request.writes)
-        .any(|write| !write.session_stamp.is_empty())
+        .filter(|write| !write.session_stamp.is_empty());
+    stamped
+        .map(|write| {
+            if write.is_login {
+                Feature::WholeSessions
+            } else {
+                Feature::Sessions
+            }
+        })
+        .max()
+}
+
+fn slid(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::SlideSessionResponse {
+    v1::SlideSessionResponse {
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
+}
+
+fn rotated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::RotateSessionResponse {
+    v1::RotateSessionResponse {
+        account_id: done.account.id.to_string(),
+        etag: done.items.revision.to_string(),
+        expire_time: done.items.expire_time.map(time::timestamp),
+        consistency_token,
+    }
 }
 
 fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
@@ -185,10 +216,7 @@ fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Byte
 
 impl OnLeader<Service> for v1::BatchTransactRequest {
     fn feature(&self) -> Option<Feature> {
-        self.transactions
-            .iter()
-            .any(has_stamp)
-            .then_some(Feature::Sessions)
+        self.transactions.iter().filter_map(feature_of).max()
     }
 
     async fn run(

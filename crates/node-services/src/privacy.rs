@@ -35,7 +35,14 @@ impl PrivacyService for Service {
     ) -> Result<Response<personal_data::Answers>, Status> {
         self.call(request, async |message, call, permit| {
             let about = messages::about_account(&message.name, message.consistency, message.context)?;
-            personal_data::start(&self.streams, about, &call, permit).await
+            personal_data::start(
+                &self.streams,
+                about,
+                message.include_session_values,
+                &call,
+                permit,
+            )
+            .await
         })
         .await
     }

@@ -154,9 +154,15 @@ fn decide(
 ) -> Result<Decision<Realm>, Failure> {
     let found = as_expected(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
-    // A program from before 0.4.0 sends all collections back without this field.
+    let (stamp, sure_time) = (shard.state_in(&**view)?.stamp, shard.sure_time(&**view)?);
     for (name, collection) in &mut config.collections {
         let before = found.value.config.collections.get(name);
+        if let Some(before) = before {
+            collection
+                .session_rules
+                .follow(&before.session_rules, stamp, sure_time);
+        }
+        // A program from before 0.4.0 sends all collections back without this field.
         collection.secret = collection.secret.or(before.and_then(|before| before.secret));
     }
     if takes_from_others(&config) != takes_from_others(&found.value.config) {

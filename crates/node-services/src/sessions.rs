@@ -1,26 +1,120 @@
-//! EndSessions and EndRealmSessions. Each writes one row, however many sessions there are.
+//! The methods that end sessions. EndSessions and EndRealmSessions each write one row, however many
+//! sessions there are. EndSession looks for its session first.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use holdfast_accounts::{self as accounts, Found, ItemAction, ItemKey, Operation, SessionAction};
 use holdfast_node_base::admission::Permit;
+use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::carry_out;
 use holdfast_node_calls::router::OnLeader;
+use holdfast_node_shard::collections::{self, Use};
 use holdfast_node_shard::realms;
+use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_write::change::{Basis, Decision};
+use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::Feature;
-use holdfast_wire::convert::{lifecycle, realm_life};
-use holdfast_wire::status::Reason;
+use holdfast_types::{Feature, Realm};
+use holdfast_wire::convert::mutations::{AccountChoice, WriteRequest};
+use holdfast_wire::convert::reads::Freshness;
+use holdfast_wire::convert::{lifecycle, realm_life, transactions};
+use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 
 use super::Service;
 
+/// How often EndSession scans an account whose sessions keep changing.
+const SCANS_MAX: u32 = 16;
+
+impl OnLeader<Service> for v1::EndSessionRequest {
+    fn feature(&self) -> Option<Feature> {
+        Some(Feature::WholeSessions)
+    }
+
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        let (mut request, mut scans) = (transactions::end_session(self)?, 0);
+        let (_, done) = loop {
+            Box::pin(find_session(calls, call, &mut request)).await?;
+            scans += 1;
+            match carry_out(calls, request.clone(), call, permit.clone()).await {
+                Err(failure) if failure.reason() == Reason::Contention && scans < SCANS_MAX => {}
+                ended => break ended?,
+            }
+        };
+        Ok(v1::EndSessionResponse {
+            ended: done.items.number > 0,
+            consistency_token: calls.shard.token(done.realm, done.index),
+        })
+    }
+}
+
+/// Adds to an EndSession request where its session is now. If the request is wrong in any way, this
+/// leaves it to the account rules to say so.
+async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) -> Result<(), Failure> {
+    let (AccountChoice::Named(account), Operation::Transact(transaction)) =
+        (&request.account, &mut request.operation)
+    else {
+        return Ok(());
+    };
+    let (shard, step) = (&calls.shard, &mut transaction.steps[0]);
+    let ItemAction::Session(SessionAction::End {
+        id: Some(id),
+        key,
+        revision,
+    }) = &mut step.action
+    else {
+        return Ok(());
+    };
+    let fresh = fresh_rows(shard, &request.realm, &Freshness::default(), call.deadline).await?;
+    if !fresh.realm().config.has_sessions_in(&step.place.collection) {
+        return Ok(());
+    }
+    collections::require(
+        shard,
+        &call.caller,
+        fresh.realm(),
+        &step.place.collection,
+        Use::Write,
+    )?;
+    let found = fresh.read(|rows| accounts::find_inventory(rows, rows.realm(), account));
+    let Found::In(account, inventory) = found.await? else {
+        return Ok(());
+    };
+    let (mut state, mut after) = ((fresh.view.clone(), Box::new(fresh.realm().clone())), None);
+    while !call.deadline.passed() {
+        let (ring, collection, id) = (shard.keys.ring.clone(), ItemKey::new(&account, &step.place), *id);
+        let search = move |(view, realm): &mut (Arc<dyn View>, Box<Realm>)| {
+            schema::item::find_session(&**view, (&ring, realm), (&collection, id), after)
+        };
+        let searched;
+        (state, searched) = shard.node.budget.run(Priority::Normal, state, search).await;
+        match searched.map_err(|error| shard.stop_on_unreadable_row(&error))? {
+            ControlFlow::Continue(position) => after = Some(position),
+            ControlFlow::Break(found) => {
+                (*key, *revision) = (found, inventory.revision);
+                return Ok(());
+            }
+        }
+    }
+    Err(Problem::deadline(OutcomeView::NotApplied).into())
+}
+
 impl OnLeader<Service> for v1::EndSessionsRequest {
     fn feature(&self) -> Option<Feature> {
-        Some(Feature::Sessions)
+        Some(
+            self.kept_session
+                .as_ref()
+                .map_or(Feature::Sessions, |_| Feature::WholeSessions),
+        )
     }
 
     async fn run(

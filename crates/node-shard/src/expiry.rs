@@ -53,11 +53,15 @@ impl FreshRows<'_> {
         if planted!("expiry-by-stale-clock") {
             return Millis(0);
         }
+        self.now().minus(EXPIRY_LATE_MS_MAX)
+    }
+
+    /// This node's estimate of the cluster's time. The log clock is a little behind it.
+    pub fn now(&self) -> Millis {
         let (node, steady) = (&self.shard.node, self.shard.time());
-        let now = match steady.is_witnessed {
+        match steady.is_witnessed {
             true => steady.time,
             false => node.clock_guard.estimate(node.clock.now()),
-        };
-        now.minus(EXPIRY_LATE_MS_MAX)
+        }
     }
 }

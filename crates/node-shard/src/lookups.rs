@@ -16,6 +16,7 @@ use holdfast_storage::engine::Footprint;
 use holdfast_types::{ItemPlace, Millis, RealmNumber, Stamp};
 use holdfast_wire::v1::LookupItemResponse;
 use prost::{Message, encoding};
+use prost_types::Timestamp;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{Equivalent, Weighter};
 
@@ -32,6 +33,9 @@ const OVERHEAD_BYTES: usize = size_of::<Entry>() + 224;
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 /// The number of the field `consistency_token` in [`LookupItemResponse`].
 const TOKEN_FIELD: u32 = 4;
+/// That of `check_time`, and the most bytes that it takes.
+const CHECK_TIME_FIELD: u32 = 7;
+const CHECK_TIME_BYTES_MAX: usize = 16;
 
 #[derive(PartialEq, Eq, Hash)]
 struct Key<P>(RealmNumber, P);
@@ -43,8 +47,10 @@ impl Equivalent<Key<ItemPlace>> for Key<&ItemPlace> {
 }
 
 struct Entry {
-    /// An encoded response, without an account and a consistency token.
+    /// An encoded response, without an account, a consistency token and the time of the check.
     answer: Vec<u8>,
+    /// Whether its item has `session`.
+    has_session: bool,
     end: Option<Millis>,
     rows: Footprint,
     realm: Stamp,
@@ -77,13 +83,13 @@ impl Lookups {
     }
 
     /// The encoded answer that these rows would give when the log clock shows `clock`, with this
-    /// consistency token, and when its item expires. `None`: it is not known.
+    /// consistency token and time of the check, and when its item expires. `None`: it is not known.
     pub fn get(
         &self,
         fresh: &FreshRows<'_>,
         place: &ItemPlace,
         clock: Millis,
-        token: &Bytes,
+        (token, check_time): (&Bytes, impl FnOnce() -> Timestamp),
     ) -> Option<(Bytes, Option<Millis>)> {
         let entry = self.0.get(&Key(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
@@ -94,10 +100,13 @@ impl Lookups {
             return None;
         }
         reached!("lookups.answer-was-known");
-        let mut answer =
-            Vec::with_capacity(entry.answer.len() + encoding::bytes::encoded_len(TOKEN_FIELD, token));
+        let more_bytes = encoding::bytes::encoded_len(TOKEN_FIELD, token) + CHECK_TIME_BYTES_MAX;
+        let mut answer = Vec::with_capacity(entry.answer.len() + more_bytes);
         answer.extend_from_slice(&entry.answer);
         encoding::bytes::encode(TOKEN_FIELD, token, &mut answer);
+        if entry.has_session {
+            encoding::message::encode(CHECK_TIME_FIELD, &check_time(), &mut answer);
+        }
         Some((answer.into(), entry.end))
     }
 
@@ -116,6 +125,7 @@ impl Lookups {
         }
         let entry = Entry {
             answer: answer.encode_to_vec(),
+            has_session: answer.item.as_ref().is_some_and(|item| item.session.is_some()),
             end: end.filter(|_| !planted!("lookup-outlives-its-item")),
             rows,
             realm: fresh.realm_stamp(),

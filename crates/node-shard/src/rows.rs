@@ -16,10 +16,12 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::account::Detail;
-use holdfast_types::{Account, Feature, Millis, Realm, RealmId, SessionStamp, Stamp};
+use holdfast_types::{Account, Feature, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
+use holdfast_wire::convert::items;
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::status::{OutcomeView, Problem};
+use holdfast_wire::v1;
 use parking_lot::Mutex;
 
 use crate::reads::{FreshView, fresh_view};
@@ -107,6 +109,18 @@ impl FreshRows<'_> {
             true => SessionStamp::of(self.realm(), account).to_string(),
             false => String::new(),
         })
+    }
+
+    /// An item of these rows for a response.
+    pub fn item_message(&self, name: String, place: &ItemPlace, item: Item) -> v1::Item {
+        // Until the upgrade is final, an ID would not last, and a session cannot slide.
+        let session = (item.session.is_some() && self.shard.has(Feature::WholeSessions)).then(|| {
+            items::session_to_message(self.realm().config.collections.get(&place.collection)?, &item)
+        });
+        v1::Item {
+            session: session.flatten(),
+            ..items::to_message(name, item)
+        }
     }
 
     /// The rows of this realm in a view.

@@ -19,6 +19,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::access;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::SHARD;
+use holdfast_node_shard::collections::{self, Use};
 use holdfast_node_shard::reads::ROWS_PER_TURN;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::EngineError;
@@ -53,10 +54,11 @@ const UNREAD_MAX: usize = 2;
 /// How long the view may take to become fresh.
 const BEGIN: Duration = Duration::from_secs(15);
 
-/// Begins an export.
+/// Begins an export. `with_session_values`: sessions are withheld only by their keys.
 pub async fn start(
     streams: &Arc<Streams>,
     about: AboutAccount,
+    with_session_values: bool,
     call: &Call,
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
@@ -75,7 +77,15 @@ pub async fn start(
     if inventory.is_some_and(|row| row.value.moving.is_some()) {
         return Err(Rejection::ItemsMoving.into());
     }
+    let collections = &fresh.realm().config.collections;
+    for (name, _) in collections
+        .iter()
+        .filter(|(_, rules)| with_session_values && rules.sessions)
+    {
+        collections::require(shard, &call.caller, fresh.realm(), name, Use::Read)?;
+    }
     let mut export = Export {
+        with_session_values,
         rows: fresh.rows_in(fresh.view.clone()),
         ring: shard.keys.ring.clone(),
         index: fresh.index,
@@ -137,6 +147,7 @@ struct Export {
     log_clock: Millis,
     expiry_clock: Millis,
     withheld: BTreeSet<String>,
+    with_session_values: bool,
     parts: VecDeque<Part>,
 }
 
@@ -336,13 +347,14 @@ impl Export {
                 && inventory.has(&key.place.collection, &item, self.expiry_clock)
             {
                 let is_withheld = self.withheld.contains(&key.place.collection);
+                let has_value = !is_withheld || (self.with_session_values && item.session.is_some());
                 let place = if is_withheld {
                     ItemPlace::new(key.place.collection, "")
                 } else {
                     key.place
                 };
                 let mut item = items::to_message(items::item_name(&realm.id, id, &place), item);
-                item.value = item.value.filter(|_| !is_withheld);
+                item.value = item.value.filter(|_| has_value);
                 bytes += item.encoded_len();
                 answer.items.push(item);
             }

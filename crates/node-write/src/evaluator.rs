@@ -116,7 +116,7 @@ impl Verdict {
 pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
     Reading::new(match &request.operation {
         // These read many rows of one family, which are then fetched together.
-        Operation::Tidy(_) | Operation::Expire(_) => Likely::Absent,
+        Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => Likely::Absent,
         other if other.transaction().is_some() || other.creates() => Likely::Absent,
         _ => Likely::Present,
     })

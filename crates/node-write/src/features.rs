@@ -4,7 +4,9 @@ use holdfast_accounts::{
     IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition, ItemStep, Lifecycle,
     NewAccount, NewRestriction, Operation, Transaction, Use,
 };
-use holdfast_types::{AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig};
+use holdfast_types::{
+    AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
+};
 
 /// The newest of the features that are used.
 pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
@@ -15,7 +17,10 @@ pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
 /// What all members must support before this operation is proposed.
 pub fn of_operation(operation: &Operation) -> Feature {
     match operation {
-        Operation::Lifecycle(Lifecycle::EndSessions) => Feature::Sessions,
+        Operation::Lifecycle(Lifecycle::EndSessions { kept_session: None }) => Feature::Sessions,
+        Operation::Lifecycle(Lifecycle::EndSessions { .. }) | Operation::ExpireSession { .. } => {
+            Feature::WholeSessions
+        }
         Operation::ReplaceCredential(new) if new.same_password => Feature::Sessions,
         _ if operation.kept_session().is_some() => Feature::Sessions,
         Operation::Mirror(_) => Feature::Moves,
@@ -154,5 +159,6 @@ pub fn of_rules(config: &RealmConfig) -> Feature {
         (collections().any(|one| one.unique_keys), Feature::Transactions),
         (collections().any(|one| one.of_realm.is_some()), Feature::RealmItems),
         (collections().any(|one| one.sessions), Feature::Sessions),
+        (collections().any(|one| one.session_rules != SessionRules::default()), Feature::WholeSessions),
     ])
 }

@@ -156,9 +156,11 @@ async fn sequence(
     let items = transactions
         .flat_map(Transaction::all_steps)
         .filter(|step| step.writes());
+    // A slide makes work for expiry, too.
+    let slides = requests.iter().filter(|request| request.operation.slides());
     writer
         .items_written
-        .fetch_add(items.count() as u64, Ordering::Relaxed);
+        .fetch_add((items.count() + slides.count()) as u64, Ordering::Relaxed);
     let began = (!jobs::is_bulk(&requests)).then(Instant::now);
     let count = || {
         if let Some(began) = began {

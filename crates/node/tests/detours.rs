@@ -342,3 +342,74 @@ async fn an_application_extends_and_ends_sessions_but_swaps_no_key_for_its_own()
     application.ok("DeleteItem", json!({ "name": item("b") })).await;
     application.ok("EndSessions", json!({ "name": ann })).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_only_reads_sessions_can_slide_them_and_nothing_else() {
+    let world = World::new().await;
+    let admin = world.secured.cluster.configs[&1].listen_admin();
+    let [operator, login, application, support] =
+        ["operator", "login", "application", "support"].map(|caller| Api {
+            client: world.of(caller),
+            admin: world
+                .authority
+                .channel(admin, Some(&world.authority.sign(&[caller]))),
+        });
+    let (realm, ann) = ("realms/default", name("ann"));
+    let web = json!({ "sessions": true, "defaultTtl": "600s", "writeRoles": ["ROLE_LOGIN"] });
+    operator
+        .set_rule(realm, "collections", json!({ "web": web }))
+        .await;
+    let (parent, stamp) = (
+        format!("{ann}/collections/web"),
+        login.ok("GetLoginRecord", json!({ "name": ann })).await["sessionStamp"].take(),
+    );
+    let item = format!("{parent}/items/a");
+    login
+        .ok(
+            "PutItem",
+            json!({ "name": item, "json": "1", "sessionStamp": stamp }),
+        )
+        .await;
+    let check = application
+        .ok(
+            "LookupItem",
+            json!({ "parent": realm, "collection": "web", "key": "a" }),
+        )
+        .await;
+    let slide = json!({ "name": item, "etag": check["item"]["etag"], "checkTime": check["checkTime"] });
+    application.ok("SlideSession", slide.clone()).await;
+    let rules = json!({ "parent": realm, "collection": "web" });
+    assert_eq!(
+        application.ok("GetCollection", rules.clone()).await["collection"]["sessions"],
+        true
+    );
+    for (caller, verb, request) in [
+        (&application, "UpdateItem", json!({ "name": item, "json": "2" })),
+        (
+            &application,
+            "RotateSession",
+            json!({ "name": item, "newKey": "b" }),
+        ),
+        (
+            &application,
+            "EndSession",
+            json!({ "parent": parent, "sessionId": check["item"]["session"]["id"] }),
+        ),
+        (&support, "SlideSession", slide),
+        (&support, "GetCollection", rules),
+    ] {
+        assert_eq!(caller.fails(verb, request).await, "ROLE_MISSING", "{verb}");
+    }
+    for (has_values, value) in [(false, json!(null)), (true, json!("1"))] {
+        let request = json!({ "name": ann, "includeSessionValues": has_values });
+        let export = operator
+            .stream("PrivacyService/ExportPersonalData", &[request], 10)
+            .await
+            .unwrap();
+        let item = &export.last().unwrap()["items"][0];
+        assert_eq!(
+            (&item["name"], &item["json"]),
+            (&json!(format!("{parent}/items/")), &value)
+        );
+    }
+}

@@ -1,5 +1,6 @@
 //! Items under an account. Calls go to a follower, which forwards the changes.
 
+mod devices;
 mod keys;
 mod lifecycle;
 mod of_realm;
@@ -11,7 +12,7 @@ use std::ops::Bound::Unbounded;
 use std::time::Duration;
 
 use holdfast_storage::engine::Direction;
-use holdfast_types::{Family, RowKind};
+use holdfast_types::RowKind;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -109,10 +110,10 @@ impl Api {
     }
 }
 
-/// The number of stored rows of a kind in the family of items.
+/// The number of stored rows of a kind.
 pub(crate) fn rows(cluster: &Cluster, kind: RowKind) -> usize {
     let view = cluster.nodes[&1].group().view();
-    let all = view.scan(Family::Activity, Unbounded, Unbounded, Direction::Forward);
+    let all = view.scan(kind.family(), Unbounded, Unbounded, Direction::Forward);
     all.filter(|row| kind.has_key(&row.as_ref().unwrap().0)).count()
 }
 

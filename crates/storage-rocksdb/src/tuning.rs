@@ -246,6 +246,9 @@ impl Tuning {
                 options.set_enable_blob_files(true);
                 options.set_min_blob_size(BLOB_BYTES_MIN);
             }
+            // The deadlines of sessions are sorted by time, and the earliest are compacted after
+            // almost every flush. Small tables keep the later ones out of that.
+            Family::Due => options.set_target_file_size_base(2 * MIB as u64),
             // Some builds stored accounts in blob files. Compaction moves those into the tables.
             Family::Account => {
                 options.set_enable_blob_gc(true);

@@ -125,6 +125,12 @@ features! {
         /// Session stamps, collections of sessions, and new hashes of the same password.
         Sessions,
     }
+    // Release 0.7.0.
+    7 => {
+        /// Sessions with an ID, a start and a deadline of their own: sliding, absolute timeouts,
+        /// rotation and eviction.
+        WholeSessions,
+    }
 }
 
 /// The newest feature level that this build supports.

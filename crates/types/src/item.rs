@@ -11,7 +11,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{Account, AccountId, Millis, Realm, Role, SessionStamp, Stamp};
+use crate::{Account, AccountId, Millis, Realm, Role, Session, SessionRules, SessionStamp, Stamp};
 
 /// The collection with the items that were replaced or removed under a legal hold.
 pub const HELD_ITEMS: &str = "_held";
@@ -47,6 +47,9 @@ pub struct Collection {
     /// Whether its items end with the [`SessionStamp`] of their account.
     #[serde(default)]
     pub sessions: bool,
+    /// The further rules of its sessions.
+    #[serde(default)]
+    pub session_rules: SessionRules,
 }
 
 /// The further rules of a collection of the realm.
@@ -81,10 +84,17 @@ impl Collection {
 
     /// The longest lifetime that a write may give an item, milliseconds. `None`: any.
     pub fn ttl_max_ms(&self) -> Option<u64> {
-        let rules = self.of_realm?;
+        let Some(rules) = self.of_realm else {
+            return self.session_rules.lifetime_max_ms;
+        };
         rules
             .ttl_max_ms
             .or(self.default_ttl_ms.filter(|_| !rules.no_personal_data))
+    }
+
+    /// Whether inventories have [`Tally::logins`] for it.
+    pub fn lists_logins(&self) -> bool {
+        self.sessions && self.items_max <= SessionRules::LISTED_MAX
     }
 }
 
@@ -104,6 +114,7 @@ impl Default for Collection {
             unique_keys: false,
             of_realm: None,
             sessions: false,
+            session_rules: SessionRules::default(),
         }
     }
 }
@@ -201,12 +212,24 @@ pub struct Item {
     pub payer: Option<String>,
     /// Whether it was written with a claim on its key, as in a collection with unique keys.
     pub is_claimed: bool,
+    /// Set if it is a session. A read also sets it for those of release 0.6.0.
+    pub session: Option<Session>,
 }
 
 impl Item {
     /// Whether it has expired when the log clock shows this time.
     pub fn has_expired(&self, log_clock: Millis) -> bool {
         self.expire_time.is_some_and(|time| time <= log_clock)
+    }
+
+    /// The time of its own deadline, if it is a session that has one.
+    pub fn due(&self) -> Option<Millis> {
+        self.session?.due
+    }
+
+    /// When a pass over its account's items has to remove it.
+    pub fn pass_time(&self) -> Option<Millis> {
+        self.expire_time.filter(|_| self.due().is_none())
     }
 }
 
@@ -301,7 +324,7 @@ impl Inventory {
 }
 
 /// The rows of one collection of an account.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tally {
     /// Those above the floor. Some may have expired.
     pub items: u64,
@@ -313,6 +336,9 @@ pub struct Tally {
     pub floor: u64,
     /// Set if those above the floor are sessions.
     pub stamp: Option<SessionStamp>,
+    /// The keys of those that logins have made, if [`Collection::lists_logins`]. A plan cannot
+    /// scan, so a login finds here what to evict. An older session is added at its next write.
+    pub logins: Vec<String>,
 }
 
 impl Tally {

@@ -155,6 +155,8 @@ pub enum Rejection {
     },
     /// Items of an account in the request are moving. The same request may succeed afterwards.
     ItemsMoving,
+    /// The items have changed since the scan that the request rests on. It needs another scan.
+    ScanOutdated,
     /// An import does not fit the realm's mirror: by its mode, its caller or its generation.
     NotTheMirror,
     /// A comparison has found that these fields differ, or these parts of them. They are sorted.

@@ -20,6 +20,8 @@ const PREFIX_BYTES: usize = 5;
 const ACCOUNT_HEAD_BYTES: usize = 8;
 /// Ends an account id in a key. No id contains it.
 const SEPARATOR: u8 = b'/';
+/// No bucket begins with this byte.
+const AFTER_BUCKETS: u8 = 0xff;
 
 /// What tells the keys of a kind from the others in its family. The letters are stored, and must
 /// never change.
@@ -35,6 +37,10 @@ enum KeyForm {
     OfAccount,
     /// The key of an account, `/` and this letter, perhaps with more.
     Suffix(u8),
+    /// A bucket, then more.
+    Bucketed,
+    /// [`AFTER_BUCKETS`] and a shard, then more.
+    AfterBuckets,
 }
 
 /// What a row belongs to.
@@ -128,7 +134,10 @@ row_kinds! {
     /// The outcome of a request. Bucket, request id, realm, the caller's hash.
     Request: Request, Any, Account, Plain, Plain;
     /// A deadline. Bucket, deadline, realm, account id, action.
-    Due: Due, Any, Account, Plain, Plain;
+    Due: Due, Bucketed, Account, Plain, Plain;
+    /// The deadline of a session. Prefix, realm, deadline, account id, `/`, collection, `/`, its
+    /// key.
+    SessionDue: Due, AfterBuckets, Account, Personal, Plain;
     /// A change of an account, with its actor and reason. Shard, log index, sequence.
     Change: Change, Any, Account, Plain, Personal;
 
@@ -242,11 +251,12 @@ impl RowKind {
     /// # Panics
     /// If the kind has no prefix. In a constant, that is a compile error.
     pub const fn prefix(self, shard: ShardId) -> [u8; PREFIX_BYTES] {
-        let (KeyForm::Single(letter) | KeyForm::Prefix(letter)) = self.shape().form else {
-            panic!("this kind of row has no prefix");
-        };
         let [a, b, c, d] = shard.0.to_be_bytes();
-        [a, b, c, d, letter]
+        match self.shape().form {
+            KeyForm::Single(letter) | KeyForm::Prefix(letter) => [a, b, c, d, letter],
+            KeyForm::AfterBuckets => [AFTER_BUCKETS, a, b, c, d],
+            _ => panic!("this kind of row has no prefix"),
+        }
     }
 
     /// The first key after all that begin with the [prefix](Self::prefix).
@@ -276,6 +286,8 @@ impl RowKind {
             KeyForm::Any => true,
             KeyForm::Single(letter) => key.len() == PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
             KeyForm::Prefix(letter) => key.len() > PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
+            KeyForm::Bucketed => key.first() != Some(&AFTER_BUCKETS),
+            KeyForm::AfterBuckets => key.first() == Some(&AFTER_BUCKETS),
             KeyForm::OfAccount => after_id().is_none(),
             KeyForm::Suffix(letter) => after_id().is_some_and(|rest| rest.get(1) == Some(&letter)),
         }
@@ -321,6 +333,7 @@ mod tests {
             (Single(one) | Prefix(one), Single(other) | Prefix(other)) => one != other,
             (Suffix(one), Suffix(other)) => one != other,
             (OfAccount, Suffix(_)) | (Suffix(_), OfAccount) => true,
+            (Bucketed, AfterBuckets) | (AfterBuckets, Bucketed) => true,
             _ => false,
         }
     }
@@ -329,9 +342,9 @@ mod tests {
     fn example(kind: RowKind) -> Vec<u8> {
         let account = &b"\0\0\0\0\0\0\0/ann"[..];
         match kind.shape().form {
-            Any | OfAccount => account.to_vec(),
+            Any | OfAccount | Bucketed => account.to_vec(),
             Single(_) => kind.prefix(ShardId(0)).to_vec(),
-            Prefix(_) => [&kind.prefix(ShardId(0))[..], &[0]].concat(),
+            Prefix(_) | AfterBuckets => [&kind.prefix(ShardId(0))[..], &[0]].concat(),
             Suffix(_) => [account, &kind.suffix()].concat(),
         }
     }
@@ -375,7 +388,7 @@ mod tests {
             .filter(|family| RowKind::hides_keys_of(*family));
         assert_eq!(
             hidden.collect::<Vec<_>>(),
-            [Family::Activity, Family::Search, Family::RaftMeta]
+            [Family::Activity, Family::Due, Family::Search, Family::RaftMeta]
         );
     }
 }

@@ -1,11 +1,152 @@
-//! The session stamp, which changes whenever the sessions of an account end.
+//! Sessions: what an item has if it is one, the rules of their collection, and the session stamp.
 //!
-//! It is computed from the account's header and the realm's row. So one small write ends any number
-//! of sessions, of one account or of all.
+//! The stamp changes whenever the sessions of an account end. It is computed from the account's
+//! header and the realm's row. So one small write ends any number of sessions, of one account or of
+//! all.
 
 use std::fmt;
 
-use crate::{Account, Realm};
+use serde::{Deserialize, Serialize};
+
+use crate::{Account, AccountId, Collection, ItemPlace, Millis, Realm, Stamp};
+
+/// A session in use slides this many times within its idle timeout.
+const SLIDES_PER_TIMEOUT: u64 = 10;
+/// It also slides at least this often, so that retention and lists of devices see its use.
+const SLIDE_PAUSE_MS_MAX: u64 = 3_600_000;
+
+/// What an item has if it is a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Session {
+    /// Stays the same when the session gets a new key.
+    pub id: SessionId,
+    /// When it began. This is a stamp, so that a correction of the log clock applies to it.
+    pub start: Stamp,
+    /// How long it lasts after a use.
+    pub idle: IdleTimeout,
+    /// Whether a login has made it. Only such a session evicts, or is evicted.
+    pub is_login: bool,
+    /// When expiry visits it next. `None`: release 0.6.0 wrote it, so its account's pass does that.
+    pub due: Option<Millis>,
+}
+
+/// How long a session lasts after a use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IdleTimeout {
+    /// As its collection says at that moment.
+    OfCollection,
+    /// This many milliseconds.
+    Own(u64),
+    /// Its expiry is fixed.
+    Never,
+}
+
+impl Session {
+    /// Its idle timeout in milliseconds. `None`: its expiry is fixed.
+    pub fn idle_ms(&self, rules: &Collection) -> Option<u64> {
+        match self.idle {
+            IdleTimeout::OfCollection => rules.default_ttl_ms,
+            IdleTimeout::Own(ms) => Some(ms),
+            IdleTimeout::Never => None,
+        }
+    }
+
+    /// From when a check should slide it, if it was last written at `written` and ends at `end`.
+    pub fn slide_time(&self, rules: &Collection, written: Millis, end: Millis) -> Millis {
+        let Some(idle_ms) = self.idle_ms(rules) else {
+            return written.plus(SLIDE_PAUSE_MS_MAX);
+        };
+        // A write of only the value does not restart the idle timeout.
+        let can_last_longer = self.end(rules, end.plus(1)) > end;
+        let used = if can_last_longer {
+            written.min(end.minus(idle_ms))
+        } else {
+            written
+        };
+        used.plus((idle_ms / SLIDES_PER_TIMEOUT).min(SLIDE_PAUSE_MS_MAX))
+    }
+
+    /// When it ends, if its idle timeout ends at `expiry`.
+    pub fn end(&self, rules: &Collection, expiry: Millis) -> Millis {
+        let lifetime_ms = rules.session_rules.lifetime_max_ms;
+        lifetime_ms.map_or(expiry, |ms| expiry.min(self.start.millis().plus(ms)))
+    }
+}
+
+/// The public name of a session. It lets nobody in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SessionId(pub [u8; 12]);
+
+impl SessionId {
+    /// That of the session which began under this key, at this revision of the inventory. A session
+    /// of release 0.6.0 has the revision 0, and stores no ID. So this must never change.
+    pub fn derive(realm: &Realm, account: &AccountId, place: &ItemPlace, revision: u64) -> Self {
+        let named = [account.as_str(), &place.collection, &place.key].join("/");
+        let mut id = [0; 12];
+        blake3::Hasher::new_keyed(&realm.slot_key)
+            .update(b"session-id")
+            .update(&revision.to_be_bytes())
+            .update(named.as_bytes())
+            .finalize_xof()
+            .fill(&mut id);
+        SessionId(id)
+    }
+
+    /// Reads the text that [`fmt::Display`] writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut id = [0; 12];
+        hex::decode_to_slice(text, &mut id).ok()?;
+        Some(SessionId(id))
+    }
+}
+
+impl fmt::Display for SessionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+/// The further rules of a collection of sessions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SessionRules {
+    /// The absolute timeout: a session ends this many milliseconds after its start.
+    pub lifetime_max_ms: Option<u64>,
+    /// Whether a login at the limit ends the oldest session.
+    pub evicts: bool,
+    /// The last time that the absolute timeout was raised or removed.
+    pub raise: Option<Raise>,
+}
+
+/// Keeps the sessions ended that a shorter absolute timeout had ended. Reads judge that timeout, so
+/// their rows do not show it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Raise {
+    /// The newest stamp at that moment. No later session is affected, even if the time was wrong.
+    pub stamp: Stamp,
+    /// The sessions that had begun up to this time had ended.
+    pub ended_through: Millis,
+}
+
+impl SessionRules {
+    /// The largest `items_max` with which an inventory lists the sessions of logins. Each check
+    /// that misses the cache decodes that list.
+    pub const LISTED_MAX: u64 = 32;
+
+    /// Notes that these rules replace `old` at this stamp. `sure_time` has certainly passed.
+    pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, sure_time: Millis) {
+        let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
+        self.raise = match old.lifetime_max_ms.filter(is_raised) {
+            Some(old_ms) => {
+                // After a correction of the clock, the earlier time may lie in the future.
+                let earlier = old.raise.map(|raise| raise.ended_through);
+                let earlier = earlier.filter(|time| *time <= sure_time).unwrap_or_default();
+                let ended_through = sure_time.minus(old_ms).max(earlier);
+                Some(Raise { stamp, ended_through })
+            }
+            None => old.raise,
+        };
+    }
+}
 
 /// What the sessions of one account have in common until they end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -104,6 +104,10 @@ impl Problem {
                 Reason::ItemsMoving,
                 "the items of the account are moving because of a merge; try again in a moment",
             ),
+Rejection::ScanOutdated => Problem::new(
+                Reason::Contention,
+                "other requests kept changing the account's sessions; this request had no effect",
+            ),
 Rejection::NotTheMirror => mirror::not_the_mirror(),
 Rejection::Differs(fields) => mirror::differs(fields),
             Rejection::RequestIdReused => Problem::new(

@@ -5,7 +5,7 @@ use holdfast_types::{AccountId, Collection, ItemPlace, ItemValue};
 
 use super::{Check, WantedChange};
 use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
-use crate::{Expiry, ItemAction, ItemCondition, ItemStep, StepPath, Transaction};
+use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, StepPath, Transaction};
 
 /// A caller that asks for the longest lifetime may count it by a clock that is this far ahead.
 const CALLER_AHEAD_MS: u64 = 1_000;
@@ -116,6 +116,7 @@ impl<'a> Check<'a> {
                 expiry,
                 restored,
                 stamp,
+                ..
             } => {
                 if stamp.is_some() {
                     self.of_sessions(&step.place, step.path.field("session_stamp"));
@@ -137,6 +138,15 @@ impl<'a> Check<'a> {
                 self.expiry(step.path, *expiry, collection.ttl_max_ms());
             }
             ItemAction::Add { expiry, .. } => self.expiry(step.path, *expiry, collection.ttl_max_ms()),
+            ItemAction::Session(action) => {
+                if !collection.sessions {
+                    let is_end = matches!(action, SessionAction::End { .. });
+                    self.of_sessions(&step.place, if is_end { "parent" } else { "name" }.to_owned());
+                }
+                if let Some(value) = step.value() {
+                    self.item_value(step, value, collection.value_bytes_max);
+                }
+            }
             ItemAction::Keep | ItemAction::Delete | ItemAction::Take | ItemAction::Clear => {}
         }
     }

@@ -3,7 +3,7 @@
 use holdfast_types::{AccountId, ItemValue};
 
 use super::Hash;
-use crate::{Expiry, ItemAction, ItemCondition, ItemStep, Transaction};
+use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, Transaction};
 
 impl Hash {
     pub(super) fn transaction(&mut self, transaction: &Transaction) {
@@ -53,7 +53,11 @@ impl Hash {
                 expiry,
                 restored,
                 stamp,
+                is_login,
             } => {
+                if *is_login {
+                    self.tag(10);
+                }
                 if let Some(stamp) = stamp {
                     self.tag(9);
                     self.bytes(&stamp.0);
@@ -85,6 +89,18 @@ impl Hash {
                 self.expiry(*expiry);
             }
             ItemAction::Clear => self.tag(6),
+            // It has no record, so its digest is never stored.
+            ItemAction::Session(SessionAction::Slide(_)) => self.tag(11),
+            ItemAction::Session(SessionAction::Rotate { key, value }) => {
+                self.tag(12);
+                self.text(key);
+                self.option(value.as_ref(), Self::item_value);
+            }
+            // The scan of a retry may find something else.
+            ItemAction::Session(SessionAction::End { id, .. }) => {
+                self.tag(13);
+                self.option(id.as_ref(), |hash, id| hash.bytes(&id.0));
+            }
         }
     }
 

@@ -21,7 +21,7 @@ const MERGED: u8 = 0xfb;
 impl Hash {
     pub(super) fn lifecycle(&mut self, change: &Lifecycle) {
         match change {
-            Lifecycle::EndSessions => self.tag(20),
+            Lifecycle::EndSessions { .. } => self.tag(20),
             Lifecycle::AddRestriction(NewRestriction {
                 code,
                 end,

@@ -36,6 +36,10 @@ pub fn key_home(realm: &Realm, place: &ItemPlace) -> AccountId {
 
 /// What a unique key leads to.
 #[derive(Debug, Clone, PartialEq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each check an allocation"
+)]
 pub enum Keyed {
     /// An account with its state, and its item.
     Item(AccountId, AccountState, Item),

@@ -4,7 +4,7 @@
 //! written, and the log clock has not reached its expiry. So a purge, the deletion of a collection
 //! and an expiry take effect at once, whatever the number of items. The rows are removed later, by
 //! a *pass* over the account's items in small steps (`operation::tidy`). An account has one
-//! deadline, for its next pass.
+//! deadline, for its next pass. Sessions expire far more often, so each has its own (`deadlines`).
 //!
 //! The same pass moves items after a merge, and back after its undoing. Requests about the items of
 //! both accounts wait until it has ended, so no reader sees half of a move.
@@ -14,9 +14,11 @@
 //! Every write of an item goes through `working_set`. It keeps the counts, the copies for legal
 //! holds, the claims on unique keys and the events, so no operation can forget them.
 
+mod deadlines;
 mod expiries;
 mod keys;
 mod lifecycle;
+mod logins;
 mod sessions;
 mod taken;
 mod working_set;

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
+use holdfast_markers::sizes::ACCOUNT_USE_RESOLUTION_MS;
 use holdfast_types::{
-    Account, AccountId, Actor, Era, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis, Payer,
-    Rejection, SessionStamp, Tally, Usage,
+    Account, AccountId, Actor, Collection, Era, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis,
+    Payer, Rejection, SessionStamp, Tally, Usage,
 };
 
-use super::item_bytes;
+use super::{item_bytes, logins};
 use crate::draft::{Draft, Stop};
 use crate::{
-    ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, View, kind,
+    ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, SessionDueKey,
+    View, kind,
 };
 
 /// A pass reads all items of an account. So the next one waits this many milliseconds for each of
@@ -28,6 +30,8 @@ pub(crate) struct WorkingSet {
     held_bytes: u64,
     /// The entries that the plan writes to the index of expiries, or deletes.
     pub(super) expiries: BTreeMap<ExpiryKey, Option<u64>>,
+    /// The deadlines of sessions that it writes, or deletes.
+    pub(super) deadlines: BTreeMap<SessionDueKey, Option<()>>,
 }
 
 /// An account whose inventory was read.
@@ -97,16 +101,17 @@ impl<V: View> Draft<'_, V> {
         opened.expect("an inventory is opened before it is used")
     }
 
-    /// The number of items in a collection, before the plan and so far.
+    /// The number of items that a collection's limit refuses, before the plan and so far. If the
+    /// collection evicts, that leaves out the sessions of logins.
     pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
         let Opened {
             stored, inventory, ..
         } = &*self.working_set.accounts[id];
-        let count = |inventory: &Inventory| {
-            inventory
-                .collections
-                .get(collection)
-                .map_or(0, |tally| tally.items)
+        let rules = self.ctx.realm.config.collections.get(collection);
+        let evicts = rules.is_some_and(|rules| rules.session_rules.evicts);
+        let count = |inventory: &Inventory| match inventory.collections.get(collection) {
+            Some(tally) if evicts => tally.items.saturating_sub(tally.logins.len() as u64),
+            tally => tally.map_or(0, |tally| tally.items),
         };
         (stored.as_ref().map_or(0, count), count(inventory))
     }
@@ -230,8 +235,17 @@ impl<V: View> Draft<'_, V> {
         let owner = self.working_set.accounts[account].account.as_ref();
         let owner = owner.filter(|_| new.is_some() && realm.config.has_sessions_in(&place.collection));
         let stamp = owner.map(|owner| SessionStamp::of(realm, owner));
+        if let Some(new) = new
+            .as_mut()
+            .filter(|_| stamp.is_none() || !self.has(Feature::WholeSessions))
+        {
+            new.session = None;
+        }
+        self.settle_deadline(key, old, new.as_mut());
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
+        let rules = realm.config.collections.get(&place.collection);
+        logins::settle(tally, rules, &place.key, new.as_ref());
         match old {
             Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
             Some(old) => {
@@ -248,7 +262,10 @@ impl<V: View> Draft<'_, V> {
         }
         if account.is_realm() {
             self.settle_expiry(place, old, new.as_ref());
-        } else if let Some(time) = new.as_ref().and_then(|new| new.expire_time) {
+        } else if let Some(new) = &new
+            // A full collection cannot rely on deadlines, which a wrong clock may have set.
+            && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.needs_room(account))
+        {
             // The pass for the soonest item may have been held back, or set for a wrong time.
             let soonest = self
                 .inventory(account)
@@ -268,6 +285,34 @@ impl<V: View> Draft<'_, V> {
                 self.grow(Payer::Caller(payer.clone()), usage);
             }
         }
+        self.keep_written(key, new);
+    }
+
+    /// Writes a session with other times, and keeps its etag. Usually that is the plan's only row.
+    pub(crate) fn slide_item(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
+        let ItemKey { account, place } = key;
+        self.settle_deadline(key, Some(old), Some(&mut new));
+        let rules = &self.ctx.realm.config.collections[&place.collection];
+        let inventory = self.inventory(account);
+        let stamp = self.stamp_as_read(&RowKey::Inventory(account.clone()));
+        // Retention takes the inventory's last use for that of the account.
+        let last_use = inventory.last_use(stamp.unwrap_or_default());
+        let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
+            && !planted!("slide-hides-from-retention");
+        let tally = inventory.collections.get(&place.collection);
+        if is_unused || tally.is_some_and(|tally| logins::is_missing(tally, rules, &place.key, &new)) {
+            let tallies = &mut self.inventory_mut(account).collections;
+            let tally = tallies.entry(place.collection.clone()).or_default();
+            logins::settle(tally, Some(rules), &place.key, Some(&new));
+        }
+        if planted!("slide-outlives-a-ban") {
+            new.revision = u64::MAX;
+        }
+        self.keep_written(key, Some(new));
+    }
+
+    /// Writes an item's row and nothing else.
+    pub(super) fn keep_written(&mut self, key: &ItemKey, new: Option<Item>) {
         self.working_set.items.insert(key.clone(), new);
         self.working_set.written.insert(key.clone());
     }
@@ -294,7 +339,11 @@ impl<V: View> Draft<'_, V> {
     pub(crate) fn needs_room(&self, id: &AccountId) -> bool {
         self.inventory(id).collections.iter().any(|(name, tally)| {
             let rules = self.ctx.realm.config.collections.get(name);
-            rules.is_some_and(|rules| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max)
+            // A login makes its own room among the sessions that are listed.
+            let is_listed = tally.items <= tally.logins.len() as u64;
+            let is_full =
+                |rules: &Collection| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max;
+            !is_listed && rules.is_some_and(is_full)
         })
     }
 
@@ -344,7 +393,8 @@ impl<V: View> Draft<'_, V> {
     /// is the request's account after the plan.
     pub(crate) fn close_items(&mut self, after: &Account) -> Vec<ChangeEvent> {
         let mut opened = Vec::from_iter(&self.working_set.accounts);
-        opened.retain(|(_, one)| one.is_changed && one.has_ended_sessions);
+        let has_deleted = |one: &Opened| one.inventory.collections.values().any(|tally| tally.deleted > 0);
+        opened.retain(|(_, one)| one.is_changed && one.has_ended_sessions && has_deleted(one));
         for id in Vec::from_iter(opened.into_iter().map(|(id, _)| id.clone())) {
             self.want_pass(&id, self.ctx.now);
         }
@@ -353,6 +403,7 @@ impl<V: View> Draft<'_, V> {
             mut items,
             written,
             expiries,
+            deadlines,
             ..
         } = std::mem::take(&mut self.working_set);
         for key in written {
@@ -361,6 +412,9 @@ impl<V: View> Draft<'_, V> {
         }
         for (key, kib) in expiries {
             self.write_once(RowKey::Expiry(key), kib.map(Row::Expiry));
+        }
+        for (key, row) in deadlines {
+            self.write_once(RowKey::SessionDue(key), row.map(Row::SessionDue));
         }
         let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
         changed

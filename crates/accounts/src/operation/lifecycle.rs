@@ -12,7 +12,7 @@ pub(crate) fn lifecycle<V: View>(
         Lifecycle::AddRestriction(new) => restriction::add(draft, new),
         Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
         Lifecycle::EndRestrictions { deadline } => restriction::end(draft, *deadline),
-        Lifecycle::EndSessions => end_sessions(draft),
+        Lifecycle::EndSessions { .. } => end_sessions(draft),
         Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place(draft, case_reference),
         Lifecycle::LiftLegalHold { case_reference } => legal_hold::lift(draft, case_reference),
         Lifecycle::PurgeNow { etag } => purge::purge_now(draft, etag.as_deref()),

@@ -8,6 +8,7 @@ mod create;
 mod credentials;
 mod delete;
 mod expire;
+mod expire_session;
 mod give_up;
 mod identifiers;
 mod import;
@@ -44,6 +45,7 @@ pub(crate) use credentials::{
 };
 pub(crate) use delete::delete;
 pub(crate) use expire::expire;
+pub(crate) use expire_session::expire_session;
 pub(crate) use identifiers::on_identifier;
 pub(crate) use import::import;
 pub(crate) use lifecycle::lifecycle;

@@ -43,7 +43,7 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
     let mut next = step.next_expiry;
     for (key, item) in keys.iter().zip(rows) {
         let Some(item) = item else { continue };
-        let expire_time = item.expire_time;
+        let expire_time = item.pass_time();
         let is_gone = if !inventory.has(&key.place.collection, &item, sure_time) {
             reached!("items.row-removed");
             if !inventory.has_deleted(&key.place.collection, &item) && !inventory.is_set_aside {

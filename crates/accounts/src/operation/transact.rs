@@ -43,6 +43,9 @@ pub(crate) fn transact<'a, V: View>(
     for deletes in [true, false] {
         each(&parties, |party| party.act(draft, deletes, &mut progress))?;
     }
+    for key in std::mem::take(&mut progress.logins) {
+        draft.make_room_for(&key)?;
+    }
     super::at_most(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
     // After all steps, so that a transaction may add one item and delete another.
     each(&parties, |party| {
@@ -266,14 +269,14 @@ impl<'t> Party<'t> {
             if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
                 continue;
             }
-            sessions::admit(draft, step, &mut progress.removed_sessions)?;
+            let session = sessions::admit(draft, step, progress)?;
             if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
             {
                 let before = draft.item(key)?;
-                steps::act(draft, step, progress)?;
+                steps::act(draft, step, session, progress)?;
                 draft.replace_item(key, before)?;
             } else {
-                steps::act(draft, step, progress)?;
+                steps::act(draft, step, session, progress)?;
             }
         }
         Ok(())

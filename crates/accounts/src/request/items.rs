@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_types::{AccountId, Feature, ItemPlace, ItemValue, Millis, SessionStamp, Stamp};
+use holdfast_types::{AccountId, Feature, ItemPlace, ItemValue, Millis, SessionId, SessionStamp, Stamp};
 
 use super::{ChangeIdentifiers, NewAccount, Update};
 use crate::ExpiryKey;
@@ -69,7 +69,7 @@ impl Transaction {
 pub struct ItemStep {
     /// Where the step is in the request's message.
     pub path: StepPath,
-    /// The item. The key is empty for [`ItemAction::Clear`].
+    /// The item. The key is empty for [`ItemAction::Clear`] and [`SessionAction::End`].
     pub place: ItemPlace,
     /// What must be true of the item.
     pub condition: ItemCondition,
@@ -82,7 +82,10 @@ impl ItemStep {
     pub fn writes(&self) -> bool {
         matches!(
             self.action,
-            ItemAction::Put { .. } | ItemAction::Update { .. } | ItemAction::Add { .. }
+            ItemAction::Put { .. }
+                | ItemAction::Update { .. }
+                | ItemAction::Add { .. }
+                | ItemAction::Session(SessionAction::Rotate { .. })
         )
     }
 }
@@ -92,7 +95,9 @@ impl ItemStep {
     pub fn value(&self) -> Option<&ItemValue> {
         match &self.action {
             ItemAction::Put { value, .. } => Some(value),
-            ItemAction::Update { value, .. } => value.as_ref(),
+            ItemAction::Update { value, .. } | ItemAction::Session(SessionAction::Rotate { value, .. }) => {
+                value.as_ref()
+            }
             _ => None,
         }
     }
@@ -175,6 +180,8 @@ pub enum ItemAction {
         restored: Option<Millis>,
         /// What lets it make a session.
         stamp: Option<SessionStamp>,
+        /// Whether that session is one of a login, although the request is none.
+        is_login: bool,
     },
     /// It must exist, and keeps what is not given.
     Update {
@@ -198,6 +205,32 @@ pub enum ItemAction {
     },
     /// All items of its collection are deleted.
     Clear,
+    /// What only a session can do.
+    Session(SessionAction),
+}
+
+/// What happens to a session. Each is the only step of its transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SessionAction {
+    /// It was in use at this time.
+    Slide(Millis),
+    /// It gets another key.
+    Rotate {
+        /// The new key.
+        key: String,
+        /// The new value. `None`: it stays.
+        value: Option<ItemValue>,
+    },
+    /// The session with this ID ends. The leader finds its key with a scan, because the rules read
+    /// only single rows.
+    End {
+        /// `None`: the caller's text is no ID.
+        id: Option<SessionId>,
+        /// The key that the scan has found.
+        key: Option<String>,
+        /// The revision of the inventory that the scan has seen.
+        revision: u64,
+    },
 }
 
 // These matches have no catch-all, so that a new action must state its rights and its feature.
@@ -206,20 +239,23 @@ impl ItemAction {
     pub fn needs_read_right(&self) -> bool {
         match self {
             Self::Keep | Self::Take | Self::Update { .. } | Self::Add { .. } => true,
-            Self::Put { .. } | Self::Delete | Self::Clear => false,
+            Self::Session(SessionAction::Slide(_) | SessionAction::Rotate { .. }) => true,
+            Self::Put { .. } | Self::Delete | Self::Clear | Self::Session(SessionAction::End { .. }) => false,
         }
     }
 
     /// Whether the caller must have the right to write the collection.
     pub fn needs_write_right(&self) -> bool {
         match self {
-            Self::Keep => false,
+            // Services that only check sessions must keep them alive without changing their values.
+            Self::Keep | Self::Session(SessionAction::Slide(_)) => false,
             Self::Put { .. }
             | Self::Update { .. }
             | Self::Delete
             | Self::Take
             | Self::Add { .. }
-            | Self::Clear => true,
+            | Self::Clear
+            | Self::Session(SessionAction::Rotate { .. } | SessionAction::End { .. }) => true,
         }
     }
 
@@ -228,6 +264,7 @@ impl ItemAction {
     pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
         let is_alone = path == StepPath::Alone;
         match self {
+            Self::Session(_) | Self::Put { is_login: true, .. } => Feature::WholeSessions,
             Self::Put { stamp: Some(_), .. } => Feature::Sessions,
             Self::Update { expiry, .. } if *expiry == Expiry::Never => Feature::RealmItems,
             Self::Update { .. } => Feature::Transactions,

@@ -218,6 +218,7 @@ impl World {
             RowKey::Retired(id) => format!("retired {id}"),
             RowKey::Inventory(id) => format!("inventory {id}"),
             RowKey::Item(key) => format!("item {} {:?}", key.account, key.place),
+            RowKey::SessionDue(key) => format!("session deadline {:?}", key.item.place),
             RowKey::Expiry(key) => format!("expiry {:?}", key.place),
             RowKey::Held(key) => format!("held {}@{}", key.account, key.revision),
         }
@@ -537,6 +538,7 @@ fn rejected(rejection: &Rejection) -> Vec<String> {
         }
         Rejection::EtagMismatch { current } => vec![format!("rejected: etag is {current}")],
         Rejection::NotTheMirror | Rejection::Differs(_) => vec![format!("rejected: {rejection:?}")],
+        Rejection::ScanOutdated => vec!["rejected: the scan is outdated".into()],
         Rejection::ItemsMoving => vec!["rejected: items are moving".into()],
         Rejection::RequestIdReused => vec!["rejected: request id reused".into()],
         Rejection::RequestIdExpired { .. } => vec!["rejected: request id expired".into()],

@@ -113,6 +113,7 @@ pub(crate) struct Source<'a> {
     pub(crate) clock: Millis,
     /// The consistency token of all answers.
     pub(crate) token: Bytes,
+    check_time: std::sync::OnceLock<Millis>,
 }
 
 pub(super) type ReadingOf<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
@@ -141,8 +142,14 @@ impl<'a> Source<'a> {
             call,
             clock: fresh.expiry_clock()?,
             token: fresh.token(),
+            check_time: std::sync::OnceLock::new(),
             fresh,
         })
+    }
+
+    /// The time at which these reads have found their sessions in use.
+    pub(crate) fn check_time(&self) -> Millis {
+        *self.check_time.get_or_init(|| self.clock.max(self.fresh.now()))
     }
 
     pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<Begun<Q>, Failure> {

@@ -37,18 +37,18 @@ impl Api {
         .await
     }
 
-    async fn stamp(&self, name: &str) -> Value {
+    pub(super) async fn stamp(&self, name: &str) -> Value {
         self.record(name).await["sessionStamp"].take()
     }
 
-    async fn log_in(&self, name: &str, key: &str) {
+    pub(super) async fn log_in(&self, name: &str, key: &str) {
         let session = json!({ "collection": "sessions", "key": key, "json": "1", "sessionStamp": self.stamp(name).await });
         let login = json!({ "name": name, "result": "LOGIN_RESULT_SUCCESS", "method": "password", "session": session });
         self.ok("CompleteLogin", login).await;
     }
 
     /// Whether a session is there. Every way to read it must agree.
-    async fn has_session(&self, name: &str, key: &str) -> bool {
+    pub(super) async fn has_session(&self, name: &str, key: &str) -> bool {
         let place = format!("sessions/{key}");
         let is_found = self.look_up(REALM, &place).await != GONE;
         assert_eq!(self.get(name, &place).await == "1", is_found);

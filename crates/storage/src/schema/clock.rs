@@ -3,9 +3,9 @@
 
 use holdfast_accounts::{ItemKey, Row, RowKey, Versioned};
 use holdfast_machine::{Body, Mutation, Write};
-use holdfast_types::{Correction, Corrections, Item, Millis, RowKind, Stamp};
+use holdfast_types::{Correction, Corrections, Item, Millis, Realm, RowKind, Stamp};
 
-use super::{Record, SHARD, message, row};
+use super::{Record, SHARD, message, row, session};
 use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::Clock;
@@ -80,9 +80,14 @@ impl Record<Clock> {
 }
 
 /// Corrects the lifetimes in a row that were counted from a wrong time.
-pub(super) fn correct(view: &dyn View, name: &RowKey, row: &mut Versioned<Row>) -> Result<(), EngineError> {
+pub(super) fn correct(
+    view: &dyn View,
+    realm: &Realm,
+    name: &RowKey,
+    row: &mut Versioned<Row>,
+) -> Result<(), EngineError> {
     match (name, &mut row.value) {
-        (RowKey::Item(key), Row::Item(item)) => correct_item(view, key, row.stamp, item)?,
+        (RowKey::Item(key), Row::Item(item)) => correct_item(view, realm, key, row.stamp, item)?,
         (_, Row::Inventory(inventory)) => {
             let corrections = corrections(view)?;
             inventory.soonest = inventory.soonest.map(|time| corrections.end_of(row.stamp, time));
@@ -99,8 +104,10 @@ pub(super) fn correct(view: &dyn View, name: &RowKey, row: &mut Versioned<Row>) 
 }
 
 /// Corrects the lifetime of an item whose row has `stamp`, if it was counted from a wrong time.
+/// Then completes it if it is a session.
 pub(super) fn correct_item(
     view: &dyn View,
+    realm: &Realm,
     key: &ItemKey,
     stamp: Stamp,
     item: &mut Item,
@@ -119,6 +126,7 @@ pub(super) fn correct_item(
         // The item does not say whether its end was counted. A session must not outlive its `ttl`.
         item.expire_time = Some(corrections.end_of(stamp, end));
     }
+    session::complete(realm, &corrections, (key, stamp), item);
     Ok(())
 }
 

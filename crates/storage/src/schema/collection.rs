@@ -1,6 +1,6 @@
 //! The collections and shares in the record of a realm.
 
-use holdfast_types::{Collection, Family, OfRealm, OnMerge, Share};
+use holdfast_types::{Collection, Family, Millis, OfRealm, OnMerge, Raise, SessionRules, Share, Stamp};
 
 use super::Damaged;
 use super::access::{roles_from_stored, roles_to_stored};
@@ -23,6 +23,14 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
         secret: collection.secret,
         unique_keys: collection.unique_keys,
         sessions: collection.sessions,
+        session_rules: Some(collection.session_rules)
+            .filter(|rules| *rules != SessionRules::default())
+            .map(|rules| proto::SessionRules {
+                lifetime_max_ms: rules.lifetime_max_ms,
+                evicts: rules.evicts,
+                raised_stamp: rules.raise.map(|raise| raise.stamp.0),
+                ended_through_ms: rules.raise.map_or(0, |raise| raise.ended_through.0),
+            }),
         of_realm: collection.of_realm.map(|rules| proto::OfRealm {
             ttl_max_ms: rules.ttl_max_ms,
             no_personal_data: rules.no_personal_data,
@@ -54,6 +62,16 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
         secret: stored.secret,
         unique_keys: stored.unique_keys,
         sessions: stored.sessions,
+        session_rules: stored
+            .session_rules
+            .map_or_else(SessionRules::default, |rules| SessionRules {
+                lifetime_max_ms: rules.lifetime_max_ms,
+                evicts: rules.evicts,
+                raise: rules.raised_stamp.map(|stamp| Raise {
+                    stamp: Stamp(stamp),
+                    ended_through: Millis(rules.ended_through_ms),
+                }),
+            }),
         of_realm: stored.of_realm.map(|rules| OfRealm {
             ttl_max_ms: rules.ttl_max_ms,
             no_personal_data: rules.no_personal_data,

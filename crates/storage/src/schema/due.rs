@@ -13,7 +13,7 @@ use holdfast_machine::Write;
 use holdfast_types::{AccountId, Bucket, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, account, bytes, message, row};
+use super::{Damaged, account, bytes, message, row, session};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -140,7 +140,7 @@ pub fn dues_until<'v>(
         view,
         FAMILY,
         Bound::Included(start(first, Millis(0))),
-        Bound::Unbounded,
+        Bound::Excluded(Bytes::from_static(&session::PREFIX)),
     );
     std::iter::from_fn(move || {
         loop {

@@ -26,7 +26,7 @@ use crate::engine::{EngineError, Row, View};
 /// The kinds of rows, in the order in which they are treated. The remains of merges go first, so
 /// that no undo returns only some of an account's factors. An account has one row of each kind that
 /// changes it, so it changes at most once in a step.
-const KINDS: [RowKind; 10] = [
+const KINDS: [RowKind; 11] = [
     RowKind::Remains,
     RowKind::VerificationCodes,
     RowKind::Credentials,
@@ -35,6 +35,7 @@ const KINDS: [RowKind; 10] = [
     RowKind::Inventory,
     RowKind::Item,
     RowKind::Expiry,
+    RowKind::SessionDue,
     RowKind::Claim,
     RowKind::Usage,
 ];

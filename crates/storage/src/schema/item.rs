@@ -12,8 +12,10 @@ use holdfast_types::{
 };
 
 pub(super) use self::scan::STEP_BYTES_MAX;
-pub use self::scan::{Census, KeyRange, Scanned, Scope, census_step, inventory, next_move, scan, tidy_step};
-use super::{Damaged, account, array, bytes, credential, message};
+pub use self::scan::{
+    Census, KeyRange, Scanned, Scope, census_step, find_session, inventory, next_move, scan, tidy_step,
+};
+use super::{Damaged, account, array, bytes, credential, message, session};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Item;
@@ -66,6 +68,7 @@ pub fn encode(item: &Item) -> Bytes {
         origin: item.origin.as_ref().map(ToString::to_string).unwrap_or_default(),
         payer: item.payer.clone().unwrap_or_default(),
         is_claimed: item.is_claimed,
+        session: item.session.map(session::to_proto),
     })
 }
 
@@ -90,6 +93,7 @@ pub fn decode(record: Bytes) -> Result<Item, Damaged> {
             .transpose()?,
         payer: Some(item.payer).filter(|name| !name.is_empty()),
         is_claimed: item.is_claimed,
+        session: item.session.map(session::from_proto).transpose()?,
     })
 }
 
@@ -102,6 +106,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
             deleted: tally.deleted,
             floor: tally.floor,
             claimed: tally.claimed,
+            logins: tally.logins.clone(),
             session_stamp: tally
                 .stamp
                 .map_or(Bytes::new(), |stamp| Bytes::copy_from_slice(&stamp.0)),
@@ -147,6 +152,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
             floor: stored.floor,
             claimed: stored.claimed,
             stamp: stamp.transpose()?.map(SessionStamp),
+            logins: stored.logins,
         };
         Ok::<_, Damaged>((name, tally))
     };
@@ -209,6 +215,7 @@ mod tests {
             origin: Some(ann),
             payer: Some("x".into()),
             is_claimed: false,
+            session: None,
         };
         assert_eq!(hex(&encode(&item)), "08021201311801200328043203616e6e3a0178");
         assert_eq!(decode(encode(&item)), Ok(item));
@@ -289,6 +296,7 @@ mod tests {
             floor: 4,
             claimed: 0,
             stamp: None,
+            logins: Vec::new(),
         };
         let inventory = Inventory {
             revision: 1,

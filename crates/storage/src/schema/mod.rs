@@ -58,6 +58,7 @@ pub mod retaining;
 pub mod retired;
 mod row;
 mod row_view;
+pub mod session;
 mod slotted;
 pub mod sweep;
 pub mod usage;
@@ -208,6 +209,7 @@ codecs! {
     Inventory: item::inventory_key, item::encode_inventory, |_, record| item::decode_inventory(record);
     Item: item::key, item::encode, |_, record| item::decode(record);
     Expiry: expiry::key, |kib| expiry::encode(*kib), |_, record| expiry::decode(record);
+    SessionDue: session::due_key, |()| session::encode_due(), |_, record| session::decode_due(record);
     Credentials: account::key, |all| credential::encode(all), |_, record| credential::decode(record);
     Activity: account::key, activity::encode, |_, record| activity::decode(record);
     VerificationCodes: verification::key, |all| verification::encode(all), |_, record| verification::decode(record);

@@ -2,7 +2,7 @@
 //!
 //! No request writes to such a realm. So the steps need no guards, and a new leader simply begins
 //! again. Three kinds of rows are left to the duties that delete them anyway: request records,
-//! deadlines and the change log. None of them can be read without the realm.
+//! the deadlines of accounts, and the change log. None of them can be read without the realm.
 //!
 //! From feature level 4 on, the ids of its accounts and its consumers remain ([`purged_realm`]).
 
@@ -32,7 +32,8 @@ enum Region {
     Prefixed(RowKind),
 }
 
-const REGIONS: [Region; 14] = [
+const REGIONS: [Region; 15] = [
+    Region::Prefixed(RowKind::SessionDue),
     Region::Prefixed(RowKind::Index),
     Region::Prefixed(RowKind::Indexed),
     Region::Slotted(Family::Credential),

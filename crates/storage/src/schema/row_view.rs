@@ -138,7 +138,7 @@ impl RowView {
         };
         let mut row = value.map(open).transpose()?;
         if let Some(row) = &mut row {
-            clock::correct(&*self.view, name, row)?;
+            clock::correct(&*self.view, self.realm(), name, row)?;
         }
         Ok(row)
     }

@@ -31,7 +31,7 @@ impl RowKind {
             // These have only secrets, what a legal hold keeps, and copies of the account's fields.
             Retired | Held | Index | Indexed => (Fate::Deleted, false),
             Item => (Fate::Tidied, true),
-            Inventory => (Fate::Tidied, false),
+            Inventory | SessionDue => (Fate::Tidied, false),
             Change => (Fate::Redacted, true),
             Audit => (Fate::Redacted, false),
             PurgedRealm | FormerAccount => (Fate::Kept, false),

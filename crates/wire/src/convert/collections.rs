@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_accounts::limits::{COLLECTION_CALLERS_MAX, ITEM_VALUE_BYTES_MAX, REALM_ITEMS_MAX};
-use holdfast_types::{Collection, OTHER_CALLERS, OfRealm, OnMerge, Role, Share};
+use holdfast_types::{Collection, OTHER_CALLERS, OfRealm, OnMerge, Role, SessionRules, Share};
 
 use super::access::{self, CALLER_BYTES_MAX, roles_to_message};
 use super::check::{Check, entry};
@@ -62,6 +62,14 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
         secret: message.secret,
         unique_keys: message.unique_keys(),
         sessions: message.sessions(),
+        session_rules: SessionRules {
+            lifetime_max_ms: message
+                .ttl_max
+                .filter(|ttl| of_realm.is_none() && *ttl != prost_types::Duration::default())
+                .and_then(|ttl| ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
+            evicts: message.evict_oldest(),
+            raise: None,
+        },
         on_merge: match v1::OnMerge::try_from(message.on_merge) {
             Ok(v1::OnMerge::Unspecified | v1::OnMerge::Move) => OnMerge::Move,
             Ok(v1::OnMerge::SetAside) => OnMerge::SetAside,
@@ -78,6 +86,10 @@ fn collection(check: &mut Check, field: &str, message: &v1::Collection) -> Colle
 pub(super) fn complete(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
     if let Some(old) = old {
         rules.sessions = said.sessions.unwrap_or(old.sessions);
+        rules.session_rules.evicts = said.evict_oldest.unwrap_or(old.session_rules.evicts);
+        if said.ttl_max.is_none() {
+            rules.session_rules.lifetime_max_ms = old.session_rules.lifetime_max_ms;
+        }
         rules.unique_keys = said.unique_keys.unwrap_or(old.unique_keys);
         if said.owner() == v1::CollectionOwner::Unspecified && old.of_realm.is_some() {
             rules.of_realm = old.of_realm;
@@ -105,8 +117,8 @@ fn of_realm(check: &mut Check, field: &str, message: &v1::Collection) -> Option<
                 no_personal_data: message.no_personal_data,
             });
         }
-        Ok(_) if message.ttl_max.is_none() && !message.no_personal_data => return None,
-        Ok(_) => "must be REALM with `ttl_max` or `no_personal_data`",
+        Ok(_) if !message.no_personal_data => return None,
+        Ok(_) => "must be REALM with `no_personal_data`",
         Err(_) => "must be ACCOUNT or REALM",
     };
     check.wrong(format!("{field}.owner"), why);
@@ -131,7 +143,8 @@ pub(super) fn callers(check: &mut Check, field: &str, names: &[String]) -> BTree
     names.iter().cloned().collect()
 }
 
-pub(super) fn to_message(collection: &Collection) -> v1::Collection {
+/// Converts the rules of a collection for a response.
+pub fn to_message(collection: &Collection) -> v1::Collection {
     let on_merge = match collection.on_merge {
         OnMerge::Move => v1::OnMerge::Move,
         OnMerge::SetAside => v1::OnMerge::SetAside,
@@ -148,12 +161,14 @@ pub(super) fn to_message(collection: &Collection) -> v1::Collection {
         secret: collection.secret,
         unique_keys: collection.unique_keys.then_some(true),
         sessions: collection.sessions.then_some(true),
+        evict_oldest: collection.session_rules.evicts.then_some(true),
         owner: collection
             .of_realm
             .map_or(0, |_| v1::CollectionOwner::Realm.into()),
         ttl_max: collection
             .of_realm
             .and_then(|rules| rules.ttl_max_ms)
+            .or(collection.session_rules.lifetime_max_ms)
             .map(time::duration_ms),
         no_personal_data: collection.of_realm.is_some_and(|rules| rules.no_personal_data),
         on_merge: on_merge.into(),

@@ -120,7 +120,7 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRe
     finish(check, name, request_id, actor, operation)
 }
 
-fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<ItemPlace> {
+pub(super) fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<ItemPlace> {
     let v1::KeptSession { collection, key } = message?;
     check.collection("kept_session.collection", &collection);
     check.item_key("kept_session.key", &key);

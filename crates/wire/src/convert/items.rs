@@ -5,7 +5,7 @@ use bytes::Bytes;
 use holdfast_accounts::limits::ITEM_KEY_BYTES_MAX;
 use holdfast_accounts::{ItemKey, is_collection_name};
 use holdfast_types::{
-    AccountId, FieldViolation, HELD_ITEMS, Item, ItemPlace, ItemValue, Realm, RealmId, Rejection,
+    AccountId, Collection, FieldViolation, HELD_ITEMS, Item, ItemPlace, ItemValue, Realm, RealmId, Rejection,
 };
 
 use super::batch::check_count;
@@ -134,7 +134,29 @@ pub fn to_message(name: String, item: Item) -> v1::Item {
         etag: item.revision.to_string(),
         update_time: Some(time::timestamp(item.update_time)),
         expire_time: item.expire_time.map(time::timestamp),
+        session: None,
     }
+}
+
+/// Converts what an item has if it is a session in a collection with these rules.
+pub fn session_to_message(rules: &Collection, item: &Item) -> Option<v1::Session> {
+    item.session
+        .zip(item.expire_time)
+        .map(|(session, end)| v1::Session {
+            id: session.id.to_string(),
+            start_time: Some(time::timestamp(session.start.millis())),
+            idle_timeout: session.idle_ms(rules).map(time::duration_ms),
+            slide_time: Some(time::timestamp(session.slide_time(rules, item.update_time, end))),
+        })
+}
+
+/// Reads a GetCollection request: its realm, and how fresh the response must be.
+pub fn get_collection(message: &v1::GetCollectionRequest) -> Result<(RealmId, Freshness), Rejection> {
+    let mut check = Check::new();
+    let realm = check.realm_name("parent", &message.parent);
+    check.collection("collection", &message.collection);
+    let freshness = freshness(&mut check, message.consistency.clone());
+    check.finish(realm.map(|realm| (realm, freshness)))
 }
 
 /// A GetItem or BatchGetItems request.

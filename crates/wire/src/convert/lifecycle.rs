@@ -137,12 +137,13 @@ pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, R
 
 /// Reads an EndSessions request.
 pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rejection> {
-    let v1::EndSessionsRequest {
-        name,
-        request_id,
-        context,
-    } = message;
-    mutation(&name, &request_id, context, None, Lifecycle::EndSessions)
+    let mut check = Check::new();
+    let name = check.account_name("name", &message.name);
+    let request_id = check.request_id("request_id", &message.request_id);
+    let actor = check.actor(message.context);
+    let kept_session = super::credentials::kept_session(&mut check, message.kept_session);
+    let operation = Operation::Lifecycle(Lifecycle::EndSessions { kept_session });
+    super::mutations::finish(check, name, request_id, actor, Some(operation))
 }
 
 /// Reads a MergeAccounts request.

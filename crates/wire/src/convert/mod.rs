@@ -14,7 +14,7 @@ pub mod audit;
 pub mod batch;
 pub mod changes;
 pub mod check;
-mod collections;
+pub mod collections;
 pub mod credentials;
 pub mod cursor;
 pub mod identifiers;

@@ -278,9 +278,15 @@ pub(super) fn purposes_to_message(all: &BTreeMap<String, Purpose>) -> BTreeMap<S
 /// Reads the rules in `field`.
 pub(super) fn retention(check: &mut Check, field: &str, message: &v1::Retention) -> Retention {
     let inactive = format!("{field}.inactive_accounts");
-    let inactive_ms = message
-        .inactive_accounts
-        .and_then(|time| whole_ms(check, &inactive, Some(time), DAY_MS, RETENTION_MS_MAX));
+    let inactive_ms = message.inactive_accounts.and_then(|time| {
+        whole_ms(
+            check,
+            &inactive,
+            Some(time),
+            holdfast_markers::sizes::INACTIVE_MS_MIN,
+            RETENTION_MS_MAX,
+        )
+    });
     let attributes = format!("{field}.attributes");
     if message.attributes.len() > EXPIRING_MAX {
         check.wrong(&attributes, format!("must have at most {EXPIRING_MAX} entries"));

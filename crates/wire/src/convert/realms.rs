@@ -31,7 +31,8 @@ const COLLECTIONS: &str = "config.collections";
 /// Whether a collection has a rule.
 type Has = fn(&v1::Collection) -> bool;
 /// Paths that add nothing to [`COLLECTIONS`], but that the releases without these rules refuse.
-const INSISTED: [(&str, Has); 3] = [
+const INSISTED: [(&str, Has); 4] = [
+    ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
     ("config.collections.unique_keys", v1::Collection::unique_keys),
     ("config.collections.owner", |one| {

@@ -1,5 +1,6 @@
 //! Converts the requests that change items. Each becomes a transaction, most with one step.
 
+mod sessions;
 mod transact;
 
 use holdfast_accounts::limits::{ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
@@ -9,6 +10,7 @@ use holdfast_accounts::{
 use holdfast_types::{ItemPlace, ItemValue, RealmId, Rejection, SessionStamp};
 use prost_types::{Duration, Timestamp};
 
+pub use self::sessions::{end_session, rotate_session, slide_session};
 pub use self::transact::{batch_transact, transact};
 use super::check::{Check, etag};
 use super::mutations::{AccountChoice, WriteRequest};
@@ -45,6 +47,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
         expiry: expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
         restored: restored.and_then(|time| time::millis(&mut check, "restored_update_time", time)),
         stamp: stamp(&mut check, StepPath::Alone, &message.session_stamp),
+        is_login: false,
     };
     alone(
         check,
@@ -188,6 +191,7 @@ pub(super) fn session(check: &mut Check, message: v1::LoginSession) -> Transacti
             expiry: expiry(check, path, message.ttl, message.expire_time),
             restored: None,
             stamp: stamp(check, path, &message.session_stamp),
+            is_login: false,
         },
     };
     check_value(check, &step);

@@ -1,35 +1,45 @@
-//! Which steps may write a session.
+//! Which steps may write a session, and the steps that only a session has.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{AccountId, AccountState, ItemObstacle, Refusal, SessionStamp};
+use holdfast_types::{
+    AccountId, AccountState, Collection, IdleTimeout, Item, ItemObstacle, ItemPlace, ItemValue, Millis,
+    Refusal, Rejection, Session, SessionId, SessionRules, SessionStamp,
+};
 
+use super::steps::{self, Progress};
 use crate::draft::{Draft, Stop};
-use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, View};
+use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
 
 /// The live sessions that a transaction has removed so far, by account and collection. Each lets it
-/// make one without a stamp.
+/// make one without a stamp, which continues it.
 #[derive(Default)]
-pub(super) struct Removed(Vec<(AccountId, String)>);
+pub(super) struct Removed(Vec<((AccountId, String), Option<Session>)>);
 
-/// Refuses a step that would make a session without a right to it, or one that never ends.
+/// Refuses a step that would make a session without a right to it, or one that never ends. Returns
+/// the session that the step writes.
 pub(super) fn admit<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
-    removed: &mut Removed,
-) -> Result<(), Stop<V::Error>> {
+    progress: &mut Progress,
+) -> Result<Option<Session>, Stop<V::Error>> {
     let realm = draft.ctx.realm;
     if !realm.config.has_sessions_in(&key.place.collection) {
-        return Ok(());
+        return Ok(None);
     }
     let refuse = |obstacle| Err(Refusal::Item { index, obstacle }.into());
-    let group = (key.account.clone(), key.place.collection.clone());
+    let group = || (key.account.clone(), key.place.collection.clone());
+    let removed = &mut progress.removed_sessions.0;
     let (stamp, expiry) = match &step.action {
-        ItemAction::Keep | ItemAction::Clear => return Ok(()),
+        ItemAction::Keep | ItemAction::Clear | ItemAction::Session(_) => return Ok(None),
         ItemAction::Delete | ItemAction::Take => {
-            removed.0.extend(draft.item(key)?.map(|_| group));
-            return Ok(());
+            removed.extend(draft.item(key)?.map(|item| (group(), item.session)));
+            return Ok(None);
         }
-        ItemAction::Update { expiry, .. } if *expiry != Expiry::Never => return Ok(()),
+        ItemAction::Update { expiry, .. } if *expiry != Expiry::Never => {
+            let session = draft.item(key)?.and_then(|item| item.session);
+            let is_kept = *expiry == Expiry::Default;
+            return Ok(session.map(|one| if is_kept { one } else { lasting(one, *expiry) }));
+        }
         ItemAction::Update { expiry, .. } | ItemAction::Add { expiry, .. } => (None, *expiry),
         ItemAction::Put {
             expiry,
@@ -41,12 +51,14 @@ pub(super) fn admit<V: View>(
     if expiry == Expiry::Never {
         return refuse(ItemObstacle::LifetimeMissing);
     }
-    let is_new = draft.item(key)?.is_none();
-    if is_new {
-        // The caller chooses the key, so it knows the token. That is also true of a rotation.
+    let old = draft.item(key)?;
+    // The caller chooses a new key, so it knows the token. That is also true of a rotation. A stamp
+    // starts a session anew, which gets round an absolute timeout and the order of evictions.
+    let has_limits = || rules(draft, &key.place).session_rules != SessionRules::default();
+    if old.is_none() || (stamp.is_some() && has_limits()) {
         draft.need(Right::LetIn);
     }
-    if let Some(stamp) = stamp {
+    let session = if let Some(stamp) = stamp {
         let account = draft.open_items(&key.account)?.ok_or(Refusal::AccountNotFound)?;
         let state = account.state();
         if state != AccountState::Active {
@@ -56,12 +68,177 @@ pub(super) fn admit<V: View>(
             reached!("sessions.stamp-outdated");
             return refuse(ItemObstacle::StampOutdated);
         }
-    } else if is_new && !planted!("unstamped-put-makes-a-session") {
-        let Some(at) = removed.0.iter().position(|one| *one == group) else {
+        let is_login =
+            step.path == StepPath::Session || matches!(step.action, ItemAction::Put { is_login: true, .. });
+        progress.logins.extend(is_login.then(|| key.clone()));
+        Some(begin(draft, key, is_login))
+    } else if let Some(old) = old {
+        // A counter that exists keeps its expiry.
+        if matches!(step.action, ItemAction::Add { .. }) {
+            return Ok(old.session);
+        }
+        old.session
+    } else if planted!("unstamped-put-makes-a-session") {
+        Some(begin(draft, key, false))
+    } else {
+        let Some(at) = removed.iter().position(|(one, _)| *one == group()) else {
             return refuse(ItemObstacle::StampMissing);
         };
         reached!("sessions.rotated");
-        removed.0.swap_remove(at);
+        removed.remove(at).1
+    };
+    Ok(session.map(|session| lasting(session, expiry)))
+}
+
+/// A session that begins now.
+fn begin<V: View>(draft: &Draft<'_, V>, key: &ItemKey, is_login: bool) -> Session {
+    let revision = draft.inventory(&key.account).revision;
+    Session {
+        id: SessionId::derive(draft.ctx.realm, &key.account, &key.place, revision),
+        start: draft.ctx.doubt.era.at(draft.ctx.now),
+        idle: IdleTimeout::OfCollection,
+        is_login,
+        due: None,
     }
+}
+
+/// The session after a write with this expiry.
+fn lasting(session: Session, expiry: Expiry) -> Session {
+    let idle = match expiry {
+        Expiry::Default => IdleTimeout::OfCollection,
+        Expiry::After(ms) => IdleTimeout::Own(ms),
+        Expiry::At(_) | Expiry::Never => IdleTimeout::Never,
+    };
+    Session { idle, ..session }
+}
+
+/// The expiry that reads show for an item with this session and this stored expiry.
+pub(super) fn shown_expiry<V: View>(
+    draft: &Draft<'_, V>,
+    place: &ItemPlace,
+    session: Option<Session>,
+    expiry: Option<Millis>,
+) -> Option<Millis> {
+    expiry.map(|time| session.map_or(time, |session| session.end(rules(draft, place), time)))
+}
+
+/// Only for a step that has passed its checks, whose collection is therefore declared.
+fn rules<'a, V: View>(draft: &Draft<'a, V>, place: &ItemPlace) -> &'a Collection {
+    &draft.ctx.realm.config.collections[&place.collection]
+}
+
+/// Carries out a step that only a session has.
+pub(super) fn act<V: View>(
+    draft: &mut Draft<'_, V>,
+    (index, key): (u32, &ItemKey),
+    action: &SessionAction,
+    progress: &mut Progress,
+) -> Result<(), Stop<V::Error>> {
+    let refused = |obstacle| Refusal::Item { index, obstacle };
+    let new = match action {
+        SessionAction::End {
+            id,
+            key: found,
+            revision,
+        } => {
+            let place = found
+                .as_ref()
+                .map(|found| ItemPlace::new(&key.place.collection, found));
+            progress.done.number = end(draft, &key.account, *id, place, *revision)?.into();
+            return Ok(());
+        }
+        SessionAction::Slide(time) => {
+            let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            let time = if planted!("late-slide-counts-from-now") {
+                draft.ctx.now
+            } else {
+                *time
+            };
+            let new = used_at(draft, &key.place, old.clone(), time.min(draft.ctx.now));
+            if (new.update_time, new.expire_time) != (old.update_time, old.expire_time) {
+                reached!("sessions.slid");
+                draft.slide_item(key, &old, new.clone());
+            }
+            new
+        }
+        SessionAction::Rotate { key: new_key, value } => {
+            let to = ItemKey::new(&key.account, &ItemPlace::new(&key.place.collection, new_key));
+            let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            if draft.item_or_hidden(&to)?.is_some() || draft.key_owner(&to.place)?.is_some() {
+                return Err(refused(ItemObstacle::KeyUnavailable).into());
+            }
+            rotate(draft, [key, &to], old, value.as_ref())?
+        }
+    };
+    progress.done.expire_time = shown_expiry(draft, &key.place, new.session, new.expire_time);
     Ok(())
+}
+
+/// A session after a use at this time. No time goes back, so uses may come twice and in any order.
+fn used_at<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
+    item.update_time = item.update_time.max(time);
+    let idle_ms = item
+        .session
+        .and_then(|session| session.idle_ms(rules(draft, place)));
+    let expiry = idle_ms.map(|ms| time.plus(ms));
+    // A session that its absolute timeout already limits gains nothing.
+    if shown_expiry(draft, place, item.session, expiry) > item.expire_time {
+        item.expire_time = expiry;
+        item.counted_from = draft.ctx.doubted_stamp().map(|now| now.era().at(time));
+    }
+    item
+}
+
+/// Moves a session from the first key to the second, and returns it.
+fn rotate<V: View>(
+    draft: &mut Draft<'_, V>,
+    [from, to]: [&ItemKey; 2],
+    old: Item,
+    value: Option<&ItemValue>,
+) -> Result<Item, Stop<V::Error>> {
+    reached!("sessions.rotated-by-one-call");
+    // The caller chooses the key, so it knows the token.
+    draft.need(Right::LetIn);
+    let mut new = used_at(draft, &to.place, old, draft.ctx.now);
+    if let Some(value) = value {
+        (new.value, new.payer) = (value.clone(), steps::payer(draft));
+    }
+    if planted!("rotation-starts-anew") {
+        let start = draft.ctx.doubt.era.at(draft.ctx.now);
+        new.session = new.session.map(|session| Session { start, ..session });
+    }
+    draft.set_item(from, None)?;
+    draft.set_item(to, Some(new.clone()))?;
+    Ok(new)
+}
+
+/// Ends the session with this ID. A scan has found it at `place`, when the inventory had this
+/// revision. Returns whether it was live.
+fn end<V: View>(
+    draft: &mut Draft<'_, V>,
+    account: &AccountId,
+    id: Option<SessionId>,
+    place: Option<ItemPlace>,
+    revision: u64,
+) -> Result<bool, Stop<V::Error>> {
+    let Some(id) = id else { return Ok(false) };
+    if let Some(key) = place.map(|place| ItemKey::new(account, &place))
+        && draft
+            .item_row(&key)?
+            .and_then(|item| item.session)
+            .is_some_and(|session| session.id == id)
+    {
+        // A logout must also end a session that is only hidden.
+        let is_live = draft.item_or_hidden(&key)?.is_some();
+        if is_live {
+            draft.set_item(&key, None)?;
+        }
+        return Ok(is_live);
+    }
+    // The session may have got another key since the scan.
+    if draft.inventory(account).revision != revision + 1 && !planted!("rotation-escapes-an-end") {
+        reached!("sessions.scan-outdated");
+        return Err(Rejection::ScanOutdated.into());
+    }
+    Ok(false)
 }

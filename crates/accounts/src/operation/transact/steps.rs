@@ -4,7 +4,7 @@ use std::mem::discriminant;
 use std::ops::RangeInclusive;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Stamp};
+use holdfast_types::{Collection, Item, ItemObstacle, ItemPlace, ItemValue, Millis, Refusal, Session, Stamp};
 
 use super::sessions;
 use crate::draft::{Draft, Stop};
@@ -17,6 +17,8 @@ pub(super) struct Progress {
     /// The size of what is written again although the request does not contain it.
     pub(super) rewritten_bytes: u64,
     pub(super) removed_sessions: sessions::Removed,
+    /// The new sessions of logins, which may need room.
+    pub(super) logins: Vec<ItemKey>,
 }
 
 pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
@@ -40,10 +42,11 @@ fn is_same(one: &ItemValue, other: &ItemValue) -> bool {
     discriminant(one) == discriminant(other) && blake3::hash(one.as_bytes()) == blake3::hash(other.as_bytes())
 }
 
-/// Carries out the step at this position.
+/// Carries out the step at this position. `session` is what it writes if its item is one.
 pub(super) fn act<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
+    session: Option<Session>,
     progress: &mut Progress,
 ) -> Result<(), Stop<V::Error>> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
@@ -64,7 +67,7 @@ pub(super) fn act<V: View>(
         } => {
             let end = End::of(draft, &key.place, expiry.of_put(*restored));
             done.expire_time = end.time;
-            put(draft, key, value.clone(), end, *restored)?;
+            put(draft, key, value.clone(), (end, session), *restored)?;
         }
         ItemAction::Update { value, expiry } => {
             let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
@@ -74,10 +77,10 @@ pub(super) fn act<V: View>(
             };
             done.expire_time = end.time;
             if let Some(value) = value {
-                put(draft, key, value.clone(), end, None)?;
+                put(draft, key, value.clone(), (end, session), None)?;
             } else {
                 progress.rewritten_bytes += old.value.as_bytes().len() as u64;
-                touch(draft, key, old, end)?;
+                touch(draft, key, Item { session, ..old }, end)?;
             }
         }
         ItemAction::Add {
@@ -93,27 +96,41 @@ pub(super) fn act<V: View>(
             let kept = old.map(|old| End::kept(draft, &key.place, &old));
             let end = kept.unwrap_or_else(|| End::of(draft, &key.place, *expiry));
             done.expire_time = end.time;
-            put(draft, key, ItemValue::Json(done.number.to_string()), end, None)?;
+            put(
+                draft,
+                key,
+                ItemValue::Json(done.number.to_string()),
+                (end, session),
+                None,
+            )?;
         }
-        ItemAction::Delete => {
-            if draft.item_or_hidden(key)?.is_some() {
-                draft.set_item(key, None)?;
-                draft.announce(key, true);
-            }
-        }
+        ItemAction::Delete => delete(draft, key)?,
         ItemAction::Take => {
             let item = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             (done.expire_time, done.number) = (item.expire_time, item.revision.cast_signed());
             progress.rewritten_bytes += item.value.as_bytes().len() as u64;
             take(draft, key, item, step.path)?;
         }
-        ItemAction::Clear => {
-            crate::items::revoke_set_aside(draft, &key.account, &key.place.collection)?;
-            if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
-                reached!("items.collection-deleted");
-                draft.announce(key, true);
-            }
-        }
+        ItemAction::Session(action) => sessions::act(draft, (index, key), action, progress)?,
+        ItemAction::Clear => clear(draft, key)?,
+    }
+    progress.done.expire_time = sessions::shown_expiry(draft, &key.place, session, progress.done.expire_time);
+    Ok(())
+}
+
+fn delete<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> Result<(), Stop<V::Error>> {
+    if draft.item_or_hidden(key)?.is_some() {
+        draft.set_item(key, None)?;
+        draft.announce(key, true);
+    }
+    Ok(())
+}
+
+fn clear<V: View>(draft: &mut Draft<'_, V>, key: &ItemKey) -> Result<(), Stop<V::Error>> {
+    crate::items::revoke_set_aside(draft, &key.account, &key.place.collection)?;
+    if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
+        reached!("items.collection-deleted");
+        draft.announce(key, true);
     }
     Ok(())
 }
@@ -205,11 +222,9 @@ fn put<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
     value: ItemValue,
-    end: End,
+    (end, session): (End, Option<Session>),
     restored: Option<Millis>,
 ) -> Result<(), Stop<V::Error>> {
-    let caller = draft.request.caller.as_str();
-    let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
     let item = Item {
         value,
         revision: 0,
@@ -217,12 +232,20 @@ fn put<V: View>(
         expire_time: end.time,
         counted_from: end.counted_from,
         origin: draft.item(key)?.and_then(|old| old.origin),
-        payer: has_limit.then(|| caller.to_owned()),
+        payer: payer(draft),
         is_claimed: is_unique(draft, &key.place),
+        session,
     };
     draft.set_item(key, Some(item))?;
     draft.announce(key, false);
     Ok(())
+}
+
+/// The request's caller, if its values count against a share.
+pub(super) fn payer<V: View>(draft: &Draft<'_, V>) -> Option<String> {
+    let caller = draft.request.caller.as_str();
+    let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
+    has_limit.then(|| caller.to_owned())
 }
 
 /// Deletes an item, and keeps its value for as long as the request may be sent again. The request's

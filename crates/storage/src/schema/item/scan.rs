@@ -1,13 +1,13 @@
 //! Scans of items: for lists, and for the passes that remove and move them.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use holdfast_accounts::{ItemKey, Tidy, View as _, item_bytes, kind, needs_tidying};
 use holdfast_keys::Keyring;
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
-use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, Moving, Realm, RowKind};
+use holdfast_types::{AccountId, Inventory, Item, ItemPlace, Millis, Moving, Realm, RowKind, SessionId};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{Direction, EngineError, View};
@@ -65,11 +65,11 @@ pub struct Scanned {
 pub fn scan<'v>(
     view: &'v dyn View,
     keys: &'v Keyring,
-    realm: &Realm,
+    realm: &'v Realm,
     scope: Scope<'_>,
     after: Option<Bytes>,
 ) -> Box<dyn Iterator<Item = Result<Scanned, EngineError>> + Send + 'v> {
-    let read = move |met| read(view, keys, met);
+    let read = move |met| read(view, keys, realm, met);
     let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
         Scope::Accounts => return Box::new(of_accounts(view, realm, after).map(read)),
@@ -124,17 +124,51 @@ fn of_accounts<'v>(
         .chain(later)
 }
 
-fn read(view: &dyn View, keys: &Keyring, met: Result<Met, EngineError>) -> Result<Scanned, EngineError> {
+fn read(
+    view: &dyn View,
+    keys: &Keyring,
+    realm: &Realm,
+    met: Result<Met, EngineError>,
+) -> Result<Scanned, EngineError> {
     Ok(match met? {
         Met::Own((position, value)) if KIND.has_key(&position) => {
             let mut row = row::unseal(Some(keys), KIND, (&position, &value), decode)?;
             let key = decode_key(&position)?;
-            clock::correct_item(view, &key, row.stamp, &mut row.value)?;
+            clock::correct_item(view, realm, &key, row.stamp, &mut row.value)?;
             let item = Some((key, row.value));
             Scanned { position, item }
         }
         Met::Own((position, _)) | Met::Foreign(position) => Scanned { position, item: None },
     })
+}
+
+/// One step of the search for the session with this ID, among the items of `collection` (whose key
+/// is ignored). Breaks with its key, or with `None` at the end. Otherwise it gives the position
+/// after which the next step begins.
+pub fn find_session(
+    view: &dyn View,
+    (keys, realm): (&Keyring, &Realm),
+    (collection, id): (&ItemKey, SessionId),
+    after: Option<Bytes>,
+) -> Result<ControlFlow<Option<String>, Bytes>, EngineError> {
+    let scope = Scope::Keys(
+        &collection.account,
+        &collection.place.collection,
+        KeyRange::default(),
+    );
+    let mut read_bytes = 0;
+    for (count, row) in (1..).zip(scan(view, keys, realm, scope, after)) {
+        let Scanned { position, item } = row?;
+        let Some((key, item)) = item else { continue };
+        if item.session.is_some_and(|session| session.id == id) {
+            return Ok(ControlFlow::Break(Some(key.place.key)));
+        }
+        read_bytes += item_bytes(&key.place, &item);
+        if count >= STEP_ITEMS_MAX || read_bytes >= SCAN_BYTES_MAX {
+            return Ok(ControlFlow::Continue(position));
+        }
+    }
+    Ok(ControlFlow::Break(None))
 }
 
 /// The collections in which accounts have items.
@@ -246,7 +280,7 @@ pub fn tidy_step(
             chosen_bytes += bytes;
             step.places.push(place.clone());
         } else {
-            step.next_expiry = step.next_expiry.into_iter().chain(item.expire_time).min();
+            step.next_expiry = step.next_expiry.into_iter().chain(item.pass_time()).min();
         }
         if step.places.len() >= STEP_ITEMS_MAX
             || chosen_bytes >= STEP_BYTES_MAX

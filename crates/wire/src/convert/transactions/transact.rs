@@ -333,11 +333,15 @@ fn write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep {
             "can be set only with `data` or `json`",
         );
     }
+    if message.is_login && message.session_stamp.is_empty() {
+        check.wrong(path.field("is_login"), "can be set only with `session_stamp`");
+    }
     let put = |value| ItemAction::Put {
         value,
         expiry,
         restored: None,
         stamp,
+        is_login: message.is_login,
     };
     let action = match message.change {
         Some(Change::Data(data)) => put(ItemValue::Data(data)),

@@ -1,0 +1,78 @@
+//! Makes room for the session of a login, in a collection with a small limit.
+//!
+//! Only a login does that. Services keep other things among the sessions, such as one-time tokens,
+//! and a stranger who can ask for those must not log anyone out.
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
+
+use crate::draft::{Draft, Stop};
+use crate::{ItemKey, View};
+
+/// The most keys in [`Tally::logins`]. An account may have more sessions than its limit allows, if
+/// that was lowered. The others are added as the list gets room.
+const LISTED_MAX: usize = 2 * SessionRules::LISTED_MAX as usize;
+
+/// Whether this session belongs in its tally's list, and the list has room for it.
+pub(super) fn is_missing(tally: &Tally, rules: &Collection, key: &String, item: &Item) -> bool {
+    belongs(rules, item) && tally.logins.len() < LISTED_MAX && !tally.logins.contains(key)
+}
+
+fn belongs(rules: &Collection, item: &Item) -> bool {
+    rules.lists_logins() && item.session.is_some_and(|session| session.is_login)
+}
+
+/// Makes the list follow an item that is written or removed.
+pub(super) fn settle(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
+    match rules.zip(new).filter(|(rules, new)| belongs(rules, new)) {
+        Some((rules, new)) if is_missing(tally, rules, key, new) => tally.logins.push(key.clone()),
+        Some(_) => {}
+        None => tally.logins.retain(|listed| listed != key),
+    }
+}
+
+impl<V: View> Draft<'_, V> {
+    /// Removes as many sessions as the new one at `key` has brought above the limit. Expired ones
+    /// go first. If the collection evicts, the oldest follow.
+    pub(crate) fn make_room_for(&mut self, key: &ItemKey) -> Result<(), Stop<V::Error>> {
+        let ItemKey { account, place } = key;
+        let rules = self.ctx.realm.config.collections.get(&place.collection);
+        let tally = self.inventory(account).collections.get(&place.collection);
+        let Some((rules, tally)) = rules.filter(|rules| rules.lists_logins()).zip(tally) else {
+            return Ok(());
+        };
+        let evicts = rules.session_rules.evicts;
+        let others = tally.logins.iter().filter(|listed| **listed != place.key);
+        let count = if evicts {
+            others.clone().count() as u64 + 1
+        } else {
+            tally.items
+        };
+        if count <= rules.items_max {
+            return Ok(());
+        }
+        let others = others.map(|listed| ItemKey::new(account, &ItemPlace::new(&place.collection, listed)));
+        let mut candidates = Vec::new();
+        for other in others.collect::<Vec<_>>() {
+            let live = self.item_or_hidden(&other)?;
+            // `None` sorts first.
+            candidates.push((
+                live.and_then(|item| item.session).map(|session| session.start),
+                other,
+            ));
+        }
+        candidates.sort_by_key(|(start, _)| *start);
+        if planted!("eviction-takes-the-newest") {
+            candidates.reverse();
+        }
+        for (start, other) in candidates.iter().take((count - rules.items_max) as usize) {
+            if evicts || start.is_none() {
+                reached!("sessions.evicted");
+                self.set_item(other, None)?;
+            }
+        }
+        // The list may have had no room when the session was written.
+        let session = self.item_row(key)?;
+        self.replace_item(key, session).map(drop)
+    }
+}

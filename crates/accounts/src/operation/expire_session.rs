@@ -1,0 +1,40 @@
+//! ExpireSession: the visit of one session at its deadline. It reads no other item.
+//!
+//! A slide leaves the deadline where it is, and so writes one row. The visit then moves the
+//! deadline to the new expiry. So a session in steady use gets about one visit for each idle
+//! timeout.
+
+use holdfast_markers::{planted, reached};
+use holdfast_types::{Account, ItemPlace, Millis};
+
+use crate::draft::{Draft, Effect, Stop};
+use crate::{ItemKey, View};
+
+pub(crate) fn expire_session<V: View>(
+    draft: &mut Draft<'_, V>,
+    place: &ItemPlace,
+    deadline: Millis,
+) -> Result<Effect, Stop<V::Error>> {
+    draft.check.finish()?;
+    let key = ItemKey::new(&draft.request.account, place);
+    let row = draft.item_row(&key)?;
+    let account = draft.open_items(&key.account)?.cloned();
+    draft.require_items_at_rest(&key.account)?;
+    match row.filter(|item| item.due() == Some(deadline)) {
+        // The session was ended or shortened after the scan.
+        None => draft.move_session_deadline(&key, [Some(deadline), None]),
+        Some(item) => {
+            let inventory = draft.inventory(&key.account);
+            if inventory.has(&place.collection, &item, draft.ctx.sure_time())
+                && !planted!("deadline-ends-a-session-that-slid")
+            {
+                reached!("sessions.deadline-moved");
+                draft.postpone_session(&key, item);
+            } else {
+                reached!("sessions.removed-at-its-deadline");
+                draft.set_item(&key, None)?;
+            }
+        }
+    }
+    Ok(Effect::none(account.unwrap_or_else(Account::of_realm)))
+}

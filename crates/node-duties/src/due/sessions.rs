@@ -1,0 +1,73 @@
+//! Visits the sessions whose deadline has passed. The index names each of them, so this needs no
+//! scan of an account's items.
+
+use std::future::ready;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_accounts::{Operation, Request};
+use holdfast_markers::sizes::DUE_MAX;
+use holdfast_node_base::budget;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_calls::Calls;
+use holdfast_node_calls::call::Call;
+use holdfast_node_write as write;
+use holdfast_storage::schema::session::{DueSession, due_until};
+use holdfast_wire::status::Reason;
+
+use super::pace::Pace;
+use super::{ENTRIES_MAX, TOGETHER};
+use crate::runner::{Duty, is_temporary};
+use crate::{PROPOSAL_TIMEOUT, tidying};
+
+/// Visits all sessions that are due now. Those that become due meanwhile wait for the next round,
+/// so that a busy realm does not hold up the others.
+pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
+    let mut pace = Pace::new(calls.writer.items_written());
+    let (mut until, mut after) = (None, None);
+    loop {
+        let urgent = pace.begin(calls.writer.items_written());
+        let count = urgent.unwrap_or(TOGETHER).min(DUE_MAX);
+        let read = duty.read(move |input| {
+            let until = until.unwrap_or(input.sure_time);
+            Ok((Some(until), due_until(&*input.view, until, after, count)?))
+        });
+        let due;
+        (until, due) = budget::urgent_if(urgent.is_some(), read).await?;
+        let Some(last) = due.last() else { return Ok(()) };
+        after = Some(last.position.clone());
+        let entries: Vec<Vec<Request>> = due
+            .chunks(TOGETHER)
+            .map(|due| due.iter().map(request).collect())
+            .collect();
+        let visits = stream::iter(entries).map(|requests| visit(calls, duty, requests));
+        budget::urgent_if(urgent.is_some(), visits.buffered(ENTRIES_MAX).try_collect::<()>()).await?;
+        pace.end(due.len(), due.len());
+    }
+}
+
+fn request(due: &DueSession) -> Request {
+    let operation = Operation::ExpireSession {
+        place: due.key.item.place.clone(),
+        deadline: due.key.deadline,
+    };
+    tidying::request(due.realm, &due.key.item.account, operation, "")
+}
+
+/// Carries out the visits of one log entry.
+async fn visit(calls: &Calls, duty: &Duty, requests: Vec<Request>) -> Result<(), Failure> {
+    let _turn = duty.turn().await;
+    let deadline = Call::of_the_cluster(PROPOSAL_TIMEOUT).deadline;
+    let answers = write::run_all(&calls.writer, requests, deadline, None, ready(())).await?;
+    for failure in answers.into_iter().filter_map(Result::err) {
+        match failure.reason() {
+            // The move ends soon. The purge of a realm removes its deadlines.
+            Reason::ItemsMoving | Reason::RealmDeleted | Reason::RealmNotFound => {}
+            // The next round begins at the same deadline.
+            _ if is_temporary(&failure) => return Err(failure),
+            // One session that cannot be removed must not block the others.
+            _ => duty.note(Err(failure)),
+        }
+    }
+    duty.stepped(None);
+    Ok(())
+}

@@ -1,0 +1,462 @@
+//! Sessions that slide, time out, rotate, are listed and are evicted.
+
+use std::time::Duration;
+
+use holdfast_types::RowKind;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{ANN, BOB, REALM, item, rows};
+use crate::common::json::Api;
+use crate::common::{Cluster, eventually, request_id, stored};
+
+/// The collection `sessions`, with an idle timeout of 20 seconds and these further rules.
+fn declared(mut more: Value) -> Value {
+    (more["sessions"], more["defaultTtl"]) = (true.into(), "20s".into());
+    json!({ "sessions": more, "notes": {} })
+}
+
+async fn world(nodes: u64, more: Value) -> (Cluster, Api) {
+    let (cluster, api) = super::world(nodes).await;
+    api.set_rule(REALM, "collections", declared(more)).await;
+    (cluster, api)
+}
+
+async fn wait(seconds: u64) {
+    sleep(Duration::from_secs(seconds)).await;
+}
+
+fn session(key: &str) -> String {
+    item(ANN, &format!("sessions/{key}"))
+}
+
+fn slide_after(check: &Value) -> Value {
+    json!({ "name": check["item"]["name"], "etag": check["item"]["etag"], "checkTime": check["checkTime"] })
+}
+
+/// The seconds from one time in an answer to another, rounded.
+fn seconds(from: &Value, to: &Value) -> i64 {
+    let [from, to] = [from, to].map(|time| time.as_str().unwrap().parse::<prost_types::Timestamp>().unwrap());
+    ((to.seconds - from.seconds) * 1_000 + i64::from(to.nanos - from.nanos) / 1_000_000 + 500)
+        .div_euclid(1_000)
+}
+
+impl Api {
+    async fn check(&self, key: &str) -> Value {
+        self.ok(
+            "LookupItem",
+            json!({ "parent": REALM, "collection": "sessions", "key": key }),
+        )
+        .await
+    }
+
+    async fn slide(&self, key: &str) -> Value {
+        self.ok("SlideSession", slide_after(&self.check(key).await)).await
+    }
+
+    async fn details(&self, key: &str) -> [Value; 2] {
+        let session = self.check(key).await["item"]["session"].take();
+        [session["id"].clone(), session["startTime"].clone()]
+    }
+
+    async fn keys(&self) -> String {
+        self.list(ANN, "sessions", "").await.join(" ").replace("=1", "")
+    }
+
+    async fn put_token(&self, key: &str) -> Result<Value, String> {
+        let request = json!({ "name": session(key), "json": "1", "sessionStamp": self.stamp(ANN).await });
+        self.call("PutItem", request).await.map_err(|error| error.reason)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slide_writes_one_row_and_a_late_copy_does_nothing() {
+    let (cluster, api) = world(3, json!({})).await;
+    api.log_in(ANN, "a").await;
+    wait(5).await;
+    let (check, records) = (api.check("a").await, rows(&cluster, RowKind::Request));
+    let first = &check["item"];
+    assert_eq!(seconds(&first["updateTime"], &first["session"]["slideTime"]), 2);
+    assert_eq!(first["session"]["idleTimeout"], "20s");
+    let slid = api.ok("SlideSession", slide_after(&check)).await;
+    assert_eq!(seconds(&check["checkTime"], &slid["expireTime"]), 20);
+    wait(16).await;
+    assert_eq!(
+        api.ok("SlideSession", slide_after(&check)).await["expireTime"],
+        slid["expireTime"]
+    );
+    // The second answer comes from the cache.
+    for _ in 0..2 {
+        let again = api.check("a").await;
+        assert_eq!(again["item"]["etag"], first["etag"]);
+        assert_eq!(again["item"]["updateTime"], check["checkTime"]);
+        assert_eq!(seconds(&check["checkTime"], &again["checkTime"]), 16);
+    }
+    assert_eq!(rows(&cluster, RowKind::Request), records);
+    // The inventory still has the revision of the login.
+    let shortened = api
+        .ok("UpdateItem", json!({ "name": session("a"), "ttl": "1s" }))
+        .await;
+    assert_eq!(shortened["etag"], "2");
+    assert_eq!(
+        api.fails("SlideSession", slide_after(&check)).await,
+        "ETAG_MISMATCH"
+    );
+
+    api.log_in(ANN, "b").await;
+    let mut forged = slide_after(&api.check("b").await);
+    forged["checkTime"] = "2100-01-01T00:00:00Z".into();
+    let slid = api.ok("SlideSession", forged.clone()).await;
+    assert_eq!(
+        seconds(&api.check("b").await["checkTime"], &slid["expireTime"]),
+        20
+    );
+    api.ok("AddRestriction", json!({ "name": ANN, "code": "fraud" }))
+        .await;
+    assert_eq!(api.fails("SlideSession", forged).await, "ITEM_NOT_FOUND");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_slides_by_its_own_ttl_and_keeps_a_fixed_expiry() {
+    let (_cluster, api) = world(1, json!({})).await;
+    api.log_in(ANN, "a").await;
+    api.ok("UpdateItem", json!({ "name": session("a"), "ttl": "10s" }))
+        .await;
+    wait(5).await;
+    // A new value must not put off the slide, because it does not extend the session.
+    api.ok("UpdateItem", json!({ "name": session("a"), "json": "1" }))
+        .await;
+    let check = api.check("a").await;
+    assert_eq!(
+        seconds(&check["item"]["session"]["slideTime"], &check["checkTime"]),
+        4
+    );
+    let end = api.slide("a").await["expireTime"].take();
+    assert_eq!(seconds(&check["checkTime"], &end), 10);
+    api.ok("UpdateItem", json!({ "name": session("a"), "expireTime": end }))
+        .await;
+    wait(5).await;
+    assert_eq!(api.slide("a").await["expireTime"], end);
+    assert!(api.check("a").await["item"]["session"]["idleTimeout"].is_null());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_gets_round_the_absolute_timeout() {
+    let (_cluster, api) = world(1, json!({ "ttlMax": "30s" })).await;
+    api.log_in(ANN, "a").await;
+    let details = api.details("a").await;
+    assert_eq!(
+        api.fails("UpdateItem", json!({ "name": session("a"), "ttl": "31s" }))
+            .await,
+        "INVALID_FIELD ttl"
+    );
+    wait(15).await;
+    let writes = json!([{ "collection": "sessions", "key": "b", "take": true }, { "collection": "sessions", "key": "c", "json": "1" }]);
+    for (verb, request) in [
+        ("SlideSession", slide_after(&api.check("a").await)),
+        ("UpdateItem", json!({ "name": session("a"), "ttl": "30s" })),
+        ("PutItem", json!({ "name": session("a"), "json": "1" })),
+        ("RotateSession", json!({ "name": session("a"), "newKey": "b" })),
+    ] {
+        assert_eq!(
+            seconds(&details[1], &api.ok(verb, request).await["expireTime"]),
+            30,
+            "{verb}"
+        );
+    }
+    api.ok("Transact", json!({ "name": ANN, "writes": writes })).await;
+    assert_eq!(api.details("c").await, details);
+    wait(14).await;
+    assert!(api.has_session(ANN, "c").await);
+    wait(3).await;
+    assert!(!api.has_session(ANN, "c").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
+    let (_cluster, api) = world(1, json!({})).await;
+    let declare = async |rules: Value| {
+        api.set_rule(REALM, "collections", json!({ "sessions": rules }))
+            .await
+    };
+    declare(json!({ "defaultTtl": "600s" })).await;
+    api.log_in(ANN, "old").await;
+    wait(20).await;
+    api.log_in(ANN, "new").await;
+    declare(json!({ "defaultTtl": "10s", "ttlMax": "10s" })).await;
+    assert_eq!(api.keys().await, "new");
+    // A program that does not know the setting leaves it.
+    declare(json!({ "defaultTtl": "10s" })).await;
+    let rules = api
+        .ok(
+            "GetCollection",
+            json!({ "parent": REALM, "collection": "sessions" }),
+        )
+        .await;
+    assert_eq!(rules["collection"]["ttlMax"], "10s");
+    declare(json!({ "defaultTtl": "600s", "ttlMax": "0s" })).await;
+    wait(15).await;
+    assert_eq!(api.keys().await, "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_is_ended_by_its_id_under_any_key() {
+    let (_cluster, api) = world(3, json!({})).await;
+    for (account, key) in [(ANN, "a"), (ANN, "b"), (ANN, "c"), (BOB, "bob")] {
+        api.log_in(account, key).await;
+    }
+    let [id, _] = api.details("a").await;
+    let by_key = item(&format!("{REALM}/accounts/-"), "sessions/a");
+    let rotate = |key: &str| json!({ "name": by_key, "newKey": key, "requestId": request_id() });
+    for taken in ["a", "b", "bob"] {
+        assert_eq!(
+            api.fails("RotateSession", rotate(taken)).await,
+            "ITEM_KEY_UNAVAILABLE"
+        );
+    }
+    let rotation = rotate("d");
+    for _ in 0..2 {
+        assert_eq!(
+            api.ok("RotateSession", rotation.clone()).await["accountId"],
+            "ann"
+        );
+    }
+    assert_eq!(api.fails("RotateSession", rotate("e")).await, "ITEM_NOT_FOUND");
+    let end = |account: &str, id: &Value| json!({ "parent": format!("{account}/collections/sessions"), "sessionId": id, "requestId": request_id() });
+    let ending = end(ANN, &id);
+    for (request, has_ended) in [
+        (end(BOB, &id), false),
+        (end(ANN, &"no ID".into()), false),
+        (ending.clone(), true),
+        (ending, true),
+        (end(ANN, &id), false),
+    ] {
+        assert_eq!(api.ok("EndSession", request).await["ended"] == true, has_ended);
+    }
+    assert_eq!(api.keys().await, "b c");
+    let details = api.details("c").await;
+    let kept = json!({ "collection": "sessions", "key": "c" });
+    api.ok("EndSessions", json!({ "name": ANN, "keptSession": kept }))
+        .await;
+    assert_eq!((api.keys().await, api.details("c").await), ("c".into(), details));
+    assert!(api.has_session(BOB, "bob").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_login_evicts_and_expired_sessions_go_first() {
+    let (_cluster, api) = world(1, json!({ "itemsMax": 2, "evictOldest": true })).await;
+    for key in ["c", "b", "a"] {
+        api.log_in(ANN, key).await;
+    }
+    assert_eq!(api.keys().await, "a b");
+    api.ok("RotateSession", json!({ "name": session("b"), "newKey": "d" }))
+        .await;
+    for key in ["t1", "t2"] {
+        api.put_token(key).await.unwrap();
+    }
+    assert_eq!(api.put_token("t3").await.unwrap_err(), "LIMIT_EXCEEDED");
+    api.log_in(ANN, "e").await;
+    assert_eq!(api.keys().await, "a e t1 t2");
+    api.ok("UpdateItem", json!({ "name": session("e"), "ttl": "0.001s" }))
+        .await;
+    api.put(ANN, "notes/tick", 1).await;
+    api.log_in(ANN, "f").await;
+    assert_eq!(api.keys().await, "a f t1 t2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_eviction_only_expired_sessions_make_room() {
+    let (_cluster, api) = world(1, json!({ "itemsMax": 1 })).await;
+    api.log_in(ANN, "a").await;
+    let write = json!({ "collection": "sessions", "key": "b", "json": "1", "sessionStamp": api.stamp(ANN).await, "isLogin": true });
+    let login = json!({ "name": ANN, "writes": [write] });
+    assert!(
+        api.fails("Transact", login.clone())
+            .await
+            .starts_with("LIMIT_EXCEEDED")
+    );
+    api.ok("UpdateItem", json!({ "name": session("a"), "ttl": "0.001s" }))
+        .await;
+    api.put(ANN, "notes/tick", 1).await;
+    api.ok("Transact", login).await;
+    assert_eq!(api.keys().await, "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_session_expires_by_its_own_deadline_without_a_pass() {
+    let (cluster, api) = world(1, json!({})).await;
+    api.fill(ANN, "notes", 1_000).await;
+    for key in ["idle", "busy", "ended", "rotated"] {
+        api.log_in(ANN, key).await;
+    }
+    api.log_in(BOB, "purged").await;
+    api.ok("DeleteItem", json!({ "name": session("ended") })).await;
+    api.ok(
+        "RotateSession",
+        json!({ "name": session("rotated"), "newKey": "new" }),
+    )
+    .await;
+    // A pass would need a deadline of the account.
+    let stored = || [RowKind::Item, RowKind::SessionDue, RowKind::Due].map(|kind| rows(&cluster, kind));
+    assert_eq!(stored(), [1_004, 4, 0]);
+    api.ok(
+        "PurgeAccount",
+        json!({ "name": BOB, "context": { "reason": "asked" } }),
+    )
+    .await;
+    eventually("the purge takes the key out of the index", async || {
+        stored() == [1_003, 3, 0]
+    })
+    .await;
+    let etag = api.check("busy").await["item"]["etag"].take();
+    for _ in 0..4 {
+        api.slide("busy").await;
+        wait(10).await;
+    }
+    assert_eq!(
+        (stored(), &api.check("busy").await["item"]["etag"]),
+        ([1_001, 1, 0], &etag)
+    );
+    wait(16).await;
+    assert_eq!((stored(), api.usage(REALM).await[1]), ([1_000, 0, 0], 1_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_input_names_its_field() {
+    let (_cluster, api) = world(1, json!({})).await;
+    for (rules, field) in [
+        (declared(json!({ "ttlMax": "19s" })), "default_ttl"),
+        (declared(json!({ "ttlMax": "-1s" })), "ttl_max"),
+        (declared(json!({ "evictOldest": true })), "items_max"),
+        (
+            json!({ "notes": { "evictOldest": true, "itemsMax": 1 } }),
+            "evict_oldest",
+        ),
+        (json!({ "notes": { "ttlMax": "1s" } }), "owner"),
+    ] {
+        let refused = api.try_rule(REALM, "collections", rules).await.unwrap_err();
+        assert!(refused.violations[0].field.ends_with(field), "{refused:?}");
+    }
+    api.put(ANN, "notes/a", 1).await;
+    let (now, nobody) = ("2020-01-01T00:00:00Z", format!("{REALM}/accounts/-"));
+    let unstamped = json!([{ "collection": "sessions", "key": "a", "json": "1", "isLogin": true }]);
+    for (verb, request, field) in [
+        (
+            "SlideSession",
+            json!({ "name": item(ANN, "notes/a"), "etag": "1", "checkTime": now }),
+            "name",
+        ),
+        (
+            "SlideSession",
+            json!({ "name": item(&nobody, "sessions/a"), "etag": "1", "checkTime": now }),
+            "name",
+        ),
+        (
+            "SlideSession",
+            json!({ "name": session("a"), "checkTime": now }),
+            "etag",
+        ),
+        (
+            "SlideSession",
+            json!({ "name": session("a"), "etag": "1" }),
+            "check_time",
+        ),
+        (
+            "RotateSession",
+            json!({ "name": item(ANN, "notes/a"), "newKey": "b" }),
+            "name",
+        ),
+        ("RotateSession", json!({ "name": session("a") }), "new_key"),
+        (
+            "RotateSession",
+            json!({ "name": session("a"), "newKey": "b", "json": "{" }),
+            "json",
+        ),
+        (
+            "EndSession",
+            json!({ "parent": format!("{ANN}/collections/notes") }),
+            "parent",
+        ),
+        (
+            "EndSession",
+            json!({ "parent": format!("{nobody}/collections/sessions") }),
+            "parent",
+        ),
+        (
+            "Transact",
+            json!({ "name": ANN, "writes": unstamped }),
+            "writes[0].is_login",
+        ),
+        (
+            "GetCollection",
+            json!({ "parent": REALM, "collection": "other" }),
+            "collection",
+        ),
+    ] {
+        assert_eq!(
+            api.fails(verb, request).await,
+            format!("INVALID_FIELD {field}"),
+            "{verb}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
+    let mut cluster = stored::of_level(6).await;
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let api = Api::of(&cluster, cluster.follower());
+    api.set_rule(REALM, "collections", declared(json!({ "itemsMax": 2 })))
+        .await;
+    api.account(REALM, "ann").await;
+    for key in ["b", "a"] {
+        api.log_in(ANN, key).await;
+    }
+    let mut check = api.check("a").await;
+    assert!(check["item"]["session"].is_null() && check["checkTime"].is_null());
+    assert_eq!(rows(&cluster, RowKind::SessionDue), 0);
+    check["checkTime"] = check["item"]["updateTime"].clone();
+    let write = json!({ "collection": "sessions", "key": "c", "json": "1", "sessionStamp": api.stamp(ANN).await, "isLogin": true });
+    for (verb, request) in [
+        ("SlideSession", slide_after(&check)),
+        ("RotateSession", json!({ "name": session("a"), "newKey": "c" })),
+        (
+            "EndSession",
+            json!({ "parent": format!("{ANN}/collections/sessions") }),
+        ),
+        (
+            "EndSessions",
+            json!({ "name": ANN, "keptSession": { "collection": "sessions", "key": "a" } }),
+        ),
+        ("Transact", json!({ "name": ANN, "writes": [write] })),
+    ] {
+        assert_eq!(api.fails(verb, request).await, "UPGRADE_UNFINISHED", "{verb}");
+    }
+    let all = json!({ "ttlMax": "60s", "itemsMax": 2, "evictOldest": true });
+    for more in [
+        json!({ "ttlMax": "60s" }),
+        json!({ "itemsMax": 2, "evictOldest": true }),
+    ] {
+        let refused = api.try_rule(REALM, "collections", declared(more)).await;
+        assert_eq!(refused.unwrap_err().reason, "UPGRADE_UNFINISHED");
+    }
+
+    api.ok("FinalizeUpgrade", json!({})).await;
+    api.set_rule(REALM, "collections", declared(all)).await;
+    let details = api.details("a").await;
+    assert_eq!(details[1], check["item"]["updateTime"]);
+    for _ in 0..3 {
+        wait(10).await;
+        api.slide("a").await;
+        api.slide("b").await;
+    }
+    assert_eq!(api.details("a").await, details);
+    api.log_in(ANN, "c").await;
+    assert_eq!(
+        (api.keys().await.as_str(), rows(&cluster, RowKind::SessionDue)),
+        ("a c", 2)
+    );
+}

@@ -1,0 +1,74 @@
+//! Converts the requests that only sessions have. Each becomes a transaction with one step.
+
+use holdfast_accounts::{ItemAction, ItemCondition, ItemKey, SessionAction};
+use holdfast_types::{ItemValue, RealmId, Rejection, SessionId};
+
+use super::alone;
+use crate::convert::check::Check;
+use crate::convert::mutations::WriteRequest;
+use crate::convert::time;
+use crate::v1;
+
+/// Reads a SlideSession request.
+pub fn slide_session(message: v1::SlideSessionRequest) -> Result<WriteRequest, Rejection> {
+    let mut check = Check::new();
+    let named = check.item_name("name", &message.name);
+    require_account(&mut check, "name", named.as_ref());
+    if message.etag.is_empty() {
+        check.wrong("etag", "is required");
+    }
+    let checked = check.required("check_time", message.check_time);
+    let checked = checked.and_then(|time| time::millis(&mut check, "check_time", time));
+    let action = ItemAction::Session(SessionAction::Slide(checked.unwrap_or_default()));
+    let condition = ItemCondition::Etag(message.etag);
+    alone(check, named, condition, action, &message.request_id, None)
+}
+
+/// Reads a RotateSession request.
+pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest, Rejection> {
+    use v1::rotate_session_request::Value;
+    let mut check = Check::new();
+    let named = check.item_name("name", &message.name);
+    check.item_key("new_key", &message.new_key);
+    let action = ItemAction::Session(SessionAction::Rotate {
+        key: message.new_key,
+        value: message.value.map(|value| match value {
+            Value::Data(data) => ItemValue::Data(data),
+            Value::Json(text) => ItemValue::Json(text),
+        }),
+    });
+    alone(
+        check,
+        named,
+        ItemCondition::Any,
+        action,
+        &message.request_id,
+        None,
+    )
+}
+
+/// Reads an EndSession request. The leader has yet to add what its scan finds.
+pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejection> {
+    let mut check = Check::new();
+    let named = check.collection_name("parent", &message.parent);
+    require_account(&mut check, "parent", named.as_ref());
+    let action = ItemAction::Session(SessionAction::End {
+        id: SessionId::parse(&message.session_id),
+        key: None,
+        revision: 0,
+    });
+    alone(
+        check,
+        named,
+        ItemCondition::Any,
+        action,
+        &message.request_id,
+        message.context,
+    )
+}
+
+fn require_account(check: &mut Check, field: &str, named: Option<&(RealmId, ItemKey)>) {
+    if named.is_some_and(|(_, key)| key.account.is_realm()) {
+        check.wrong(field, "must have the session's account in place of `-`");
+    }
+}
