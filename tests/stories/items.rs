@@ -207,11 +207,6 @@ async fn the_recipes_do_what_their_page_says() {
     let transaction = |heading| &recipe(heading)[recipe(heading).find("echo").unwrap()..];
     shell(&cluster, recipe("Recipes"), true).await;
 
-    // `backup::sessions` begins and ends sessions. That needs a library.
-    prints(recipe("Sessions"), true, "SESSIONS").await;
-    let put = "holdfast item put mia sessions 5e88 --json 1";
-    prints(put, false, "SESSION_STAMP_MISSING").await;
-
     prints(recipe("A limit per address"), true, "1").await;
     let add = "holdfast item add - limits 203.0.113.7 9 --maximum 10";
     prints(add, true, "10").await;
@@ -230,6 +225,72 @@ async fn the_recipes_do_what_their_page_says() {
         run(&cluster, "item get noah credit balance --raw").await.stdout,
         "90"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_lists_checks_rotates_and_ends_sessions() {
+    let cluster = Cluster::single().await;
+    let prints = async |script: &str, succeeds, expected: &str| {
+        let printed = shell(&cluster, script, succeeds).await;
+        assert!(printed.contains(expected), "{script}: {printed}");
+        printed
+    };
+    let declaration = include_str!("../../docs/sessions.md")
+        .split("```")
+        .nth(1)
+        .unwrap();
+    prints(declaration.strip_prefix("sh").unwrap(), true, "12h").await;
+    prints("holdfast account create --id mia", true, "mia").await;
+    prints(
+        "holdfast item put mia sessions 5e88 --json 1",
+        false,
+        "SESSION_STAMP_MISSING",
+    )
+    .await;
+    let (client, options) = (cluster.client(), CallOptions::default());
+    let sessions = client.sessions("realms/default", "sessions", options.clone());
+    let mut tokens = Vec::new();
+    for _ in 0..6 {
+        let read = request(&json!({ "name": "realms/default/accounts/mia" }));
+        let record = client.get_login_record(read, &options).await.unwrap();
+        let login = request(&json!({ "method": "link", "session": { "json": "\"phone\"" } }));
+        tokens.push(sessions.begin(&record, login).await.unwrap().as_str().to_owned());
+    }
+    let with =
+        |token: &str, command: &str| format!("printf '%s\\r\\n' '{token}' | holdfast session {command}");
+    prints(&with(&tokens[0], "check sessions"), false, "has no session").await;
+    let listed = sessions.list("mia").await.unwrap().into_iter();
+    let ids: Vec<String> = listed.map(|item| item.session.unwrap().id).collect();
+    assert_eq!(
+        prints("holdfast session list mia sessions", true, "phone")
+            .await
+            .lines()
+            .count(),
+        6
+    );
+    let rotated = prints(&with(&tokens[1], "rotate sessions"), true, "").await;
+    prints(&with(rotated.trim(), "check sessions --slide"), true, &ids[0]).await;
+    let end = format!("holdfast session end mia sessions {}", ids[0]);
+    prints(&end, true, "has ended").await;
+    prints(&end, false, "nothing has ended").await;
+    prints(&end.replace("end", "end-others"), false, "nothing has ended").await;
+    assert!(sessions.end_by_id("mia", &ids[1]).await.unwrap());
+    prints(
+        &format!("holdfast session end-others mia sessions {}", ids[2]),
+        true,
+        "have ended",
+    )
+    .await;
+    assert!(!sessions.end_others(&tokens[5]).await.unwrap());
+    assert!(sessions.end_others(&tokens[3]).await.unwrap());
+    assert_eq!(sessions.list("mia").await.unwrap().len(), 1);
+    prints("holdfast account export mia --session-values", true, "phone").await;
+    prints(
+        "holdfast collection set sessions --absolute-timeout 0s | grep 12h",
+        false,
+        "",
+    )
+    .await;
 }
 
 const HASH: &str = "$pbkdf2-sha256$i=1000$c2FsdA$c3RhbmQtaW4gZm9yIGEgaGFzaA";

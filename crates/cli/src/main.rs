@@ -65,6 +65,9 @@ enum Command {
     /// Read, write, export and import the items that services keep under accounts.
     #[command(subcommand)]
     Item(Box<commands::item::Item>),
+    /// List, check, rotate and end the sessions of accounts.
+    #[command(subcommand)]
+    Session(Box<commands::session::Session>),
     /// Declare the collections of items.
     #[command(subcommand)]
     Collection(Box<commands::collection::Collection>),
@@ -147,6 +150,7 @@ fn run_against_cluster(global: &args::Global, command: &Command) -> Result<(), F
                 Command::Account(command) => commands::account::run(command, global).await,
                 Command::Credential(command) => commands::credential::run(command, global).await,
                 Command::Identifier(command) => commands::identifier::run(command, global).await,
+                Command::Session(command) => commands::session::run(command, global).await,
                 Command::Item(command) => commands::item::run(command, global).await,
                 Command::Collection(command) => commands::collection::run(command, global).await,
                 Command::Consent(command) => commands::consent::run(command, global).await,

@@ -18,8 +18,8 @@
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
 //! again. A [`Watch`] follows all changes and resumes by itself. Concurrent calls are sent
-//! together. A [`Gather`] has short forms of some calls in one realm. [`Sessions`] begins, checks
-//! and ends sessions.
+//! together. A [`Gather`] has short forms of some calls in one realm. [`Sessions`] begins, checks,
+//! rotates, lists and ends sessions.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]

@@ -1,18 +1,23 @@
 //! Sessions that the store ends. The token is made here, and only its hash is ever sent.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use holdfast_api::v1;
-use prost_types::FieldMask;
+use prost_types::{FieldMask, Timestamp};
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
+
+/// How long a check waits for its slide.
+const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Until the upgrade to 0.7.0 is final, a session in use is extended this often in its lifetime.
+const EXTENSIONS: u32 = 10;
 
 /// The sessions in one collection that is declared with `sessions`. Cheap to clone.
 #[derive(Clone)]
@@ -21,6 +26,7 @@ pub struct Sessions {
     parent: String,
     collection: String,
     options: CallOptions,
+    slides: bool,
 }
 
 /// What lets its holder in. Its `Debug` text does not show it.
@@ -58,11 +64,18 @@ impl Client {
                 consistency: None,
                 ..options
             },
+            slides: false,
         }
     }
 }
 
 impl Sessions {
+    /// The same, whose checks restart the idle timeout. A check writes only if a tenth of that
+    /// timeout has passed. It waits at most a second for the write, and only logs its failure.
+    pub fn sliding(self) -> Self {
+        Sessions { slides: true, ..self }
+    }
+
     /// Completes a successful login with a new session. `record` is what the login was checked
     /// against. `login` has its method, the credentials that it has used, and in `session` the
     /// value and perhaps a lifetime.
@@ -79,9 +92,7 @@ impl Sessions {
                 "the login record has no session stamp; finish the upgrade of the cluster",
             ));
         }
-        let mut random = [0; 32];
-        getrandom::fill(&mut random).map_err(|error| refusal(format!("no token can be made: {error}")))?;
-        let token = BASE64_URL_SAFE_NO_PAD.encode(random);
+        let token = new_token()?;
         let request = v1::CompleteLoginRequest {
             name: record.name.clone(),
             result: v1::LoginResult::Success.into(),
@@ -116,13 +127,160 @@ impl Sessions {
             read_mask: (!fields.is_empty()).then_some(FieldMask { paths }),
             consistency: None,
         };
-        match found(self.client.lookup_item(request, &self.options).await)? {
-            Some(item) if !item.is_session => Err(refusal(format!(
-                "the collection {:?} is not declared with --sessions",
-                self.collection
-            ))),
-            session => Ok(session),
+        let Some(mut checked) = found(self.client.lookup_item(request, &self.options).await)? else {
+            return Ok(None);
+        };
+        if !checked.is_session {
+            return Err(self.not_declared());
         }
+        if let Some(item) = checked.item.as_mut().filter(|_| self.slides) {
+            match Box::pin(self.slide(item, checked.check_time)).await {
+                Ok(end) => item.expire_time = end.or(item.expire_time),
+                // Another request has changed or ended the session since the check.
+                Err(error) if ["ETAG_MISMATCH", "ITEM_NOT_FOUND"].contains(&error.reason.as_str()) => {}
+                Err(error) => tracing::warn!(%error, "a session could not slide; its next check tries again"),
+            }
+        }
+        Ok(Some(checked))
+    }
+
+    /// Slides a session if that is due, and returns its new expiry then.
+    async fn slide(
+        &self,
+        item: &mut v1::Item,
+        check_time: Option<Timestamp>,
+    ) -> Result<Option<Timestamp>, ClientError> {
+        let options = CallOptions {
+            deadline: Some(
+                self.options
+                    .deadline
+                    .map_or(SLIDE_WAIT_MAX, |own| own.min(SLIDE_WAIT_MAX)),
+            ),
+            ..self.options.clone()
+        };
+        if let Some(session) = &item.session {
+            if time(check_time) < time(session.slide_time) {
+                return Ok(None);
+            }
+            let request = v1::SlideSessionRequest {
+                name: item.name.clone(),
+                etag: item.etag.clone(),
+                check_time,
+                ..Default::default()
+            };
+            return Ok(self.client.slide_session(request, &options).await?.expire_time);
+        }
+        // The upgrade to 0.7.0 is not final.
+        let written = time(item.update_time);
+        let ttl = time(item.expire_time).duration_since(written).unwrap_or_default();
+        if SystemTime::now() < written + ttl / EXTENSIONS {
+            return Ok(None);
+        }
+        let request = v1::UpdateItemRequest {
+            name: item.name.clone(),
+            etag: item.etag.clone(),
+            ttl: ttl.try_into().ok(),
+            ..Default::default()
+        };
+        let updated = self.client.update_item(request, &options).await?;
+        item.etag = updated.etag;
+        Ok(updated.expire_time)
+    }
+
+    /// Gives a session a new token, and perhaps a new value. The old token is then invalid. `None`:
+    /// the session has ended.
+    ///
+    /// # Errors
+    /// Those of RotateSession. After an unknown outcome, the person may have to log in again.
+    pub async fn rotate(
+        &self,
+        token: &str,
+        value: Option<v1::rotate_session_request::Value>,
+    ) -> Result<Option<SessionToken>, ClientError> {
+        let new = new_token()?;
+        let request = v1::RotateSessionRequest {
+            name: self.name(token),
+            new_key: key(&new),
+            value,
+            ..Default::default()
+        };
+        Ok(found(self.client.rotate_session(request, &self.options).await)?.map(|_| SessionToken(new)))
+    }
+
+    /// The sessions of an account, oldest first. Each item has `session`, and its `update_time` is
+    /// the last recorded use.
+    ///
+    /// # Errors
+    /// Those of ListItems. Also if the collection is not one of sessions.
+    pub async fn list(&self, account_id: &str) -> Result<Vec<v1::Item>, ClientError> {
+        if account_id == "-" {
+            let why = "`-` is no account, and would list the sessions of all";
+            return Err(ClientError::local(
+                Code::InvalidArgument,
+                why,
+                Outcome::NotApplied,
+            ));
+        }
+        let mut request = v1::ListItemsRequest {
+            parent: self.collection_of(account_id),
+            page_size: 1_000,
+            ..Default::default()
+        };
+        let mut all = Vec::new();
+        loop {
+            let page = self.client.list_items(request.clone(), &self.options).await?;
+            all.extend(page.items);
+            if page.next_page_token.is_empty() {
+                break;
+            }
+            request.page_token = page.next_page_token;
+        }
+        if all.iter().any(|item| item.session.is_none()) {
+            return Err(refusal(format!(
+                "the collection {:?} is not declared with --sessions, or the upgrade to 0.7.0 is not final",
+                self.collection
+            )));
+        }
+        all.sort_by_key(|item| item.session.as_ref().map(|session| time(session.start_time)));
+        Ok(all)
+    }
+
+    /// Ends the account's session with this ID, whichever token it has by now. Returns `false` if
+    /// there is none.
+    ///
+    /// # Errors
+    /// Those of EndSession.
+    pub async fn end_by_id(&self, account_id: &str, session_id: &str) -> Result<bool, ClientError> {
+        let request = v1::EndSessionRequest {
+            parent: self.collection_of(account_id),
+            session_id: session_id.to_owned(),
+            ..Default::default()
+        };
+        Ok(self.client.end_session(request, &self.options).await?.ended)
+    }
+
+    /// Ends all other sessions of this token's account, in every collection of sessions. Returns
+    /// `false`, and ends nothing, if the token has no session.
+    ///
+    /// # Errors
+    /// Those of [`Sessions::check`] and EndSessions.
+    pub async fn end_others(&self, token: &str) -> Result<bool, ClientError> {
+        let Some(checked) = self.check(token, &[]).await? else {
+            return Ok(false);
+        };
+        // A node of 0.6.0 would end this session, too.
+        if checked.check_time.is_none() {
+            return Err(refusal("the upgrade to 0.7.0 is not final"));
+        }
+        let request = v1::EndSessionsRequest {
+            name: format!("{}/accounts/{}", self.parent, checked.account_id),
+            kept_session: Some(self.kept(token)),
+            ..Default::default()
+        };
+        self.client
+            .end_sessions(request, &self.options)
+            .await
+            .map(|_| true)
     }
 
     /// Lets a session last for this long from now. Returns `false` if it has ended.
@@ -170,14 +328,35 @@ impl Sessions {
         }
     }
 
-    fn name(&self, token: &str) -> String {
+    fn collection_of(&self, account_id: &str) -> String {
         format!(
-            "{}/accounts/-/collections/{}/items/{}",
-            self.parent,
-            self.collection,
-            key(token)
+            "{}/accounts/{account_id}/collections/{}",
+            self.parent, self.collection
         )
     }
+
+    fn name(&self, token: &str) -> String {
+        format!("{}/items/{}", self.collection_of("-"), key(token))
+    }
+
+    fn not_declared(&self) -> ClientError {
+        refusal(format!(
+            "the collection {:?} is not declared with --sessions",
+            self.collection
+        ))
+    }
+}
+
+fn new_token() -> Result<String, ClientError> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| refusal(format!("no token can be made: {error}")))?;
+    Ok(BASE64_URL_SAFE_NO_PAD.encode(random))
+}
+
+/// A time in a node's answer.
+fn time(time: Option<Timestamp>) -> SystemTime {
+    time.and_then(|time| time.try_into().ok())
+        .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
 /// All libraries compute the same key, so that services in several languages share sessions.

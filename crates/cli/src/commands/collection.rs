@@ -42,8 +42,9 @@ pub(crate) struct Set {
     /// The most items of one account, or of the realm [at first: 10000, or 1000000000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     items_max: Option<u64>,
-    /// Items without an expiry of their own expire after this time, such as 30d. 0s: never.
-    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
+    /// Items without an expiry of their own expire after this time, such as 30d. 0s: never. For
+    /// sessions, this is the idle timeout.
+    #[arg(long, visible_alias = "idle-timeout", value_name = "TIME", value_parser = duration_with_unit)]
     default_ttl: Option<Duration>,
     /// Whether its changes enter the feed and the history, with their keys.
     #[arg(long, value_name = "BOOL")]
@@ -68,9 +69,13 @@ pub(crate) struct Set {
     #[arg(long, value_enum)]
     owner: Option<Owner>,
     /// The longest lifetime that a write may give an item of the realm. 0s: --default-ttl, or any
-    /// with --no-personal-data.
-    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
+    /// with --no-personal-data. For sessions, this is the absolute timeout, and 0s means none.
+    #[arg(long, visible_alias = "absolute-timeout", value_name = "TIME", value_parser = duration_with_unit)]
     ttl_max: Option<Duration>,
+    /// Whether a login at --items-max ends the account's oldest session. That limit must be at most
+    /// 32 [at first: false].
+    #[arg(long, value_name = "BOOL")]
+    evict_oldest: Option<bool>,
     /// Declares that no item of the realm's collection is about a person, so none has to expire.
     #[arg(long, value_name = "BOOL")]
     no_personal_data: Option<bool>,
@@ -149,6 +154,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "OWNER",
             "TTL MAX",
             "SESSIONS",
+            "EVICTS",
         ];
         output::table(&head, config.collections.iter().map(row).collect())
     })
@@ -180,8 +186,10 @@ impl Set {
         }
         collection.no_personal_data = self.no_personal_data.unwrap_or(collection.no_personal_data);
         if let Some(ttl) = self.ttl_max {
-            collection.ttl_max = (!ttl.is_zero()).then(|| time::duration(ttl));
+            // Sessions keep their absolute timeout unless the request has a zero.
+            collection.ttl_max = (!ttl.is_zero() || collection.sessions()).then(|| time::duration(ttl));
         }
+        collection.evict_oldest = self.evict_oldest.or(collection.evict_oldest);
         if let Some(owner) = self.owner {
             collection.set_owner(match owner {
                 Owner::Account => v1::CollectionOwner::Account,
@@ -206,7 +214,7 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
     let (owner, ttl_max) = match (collection.owner(), collection.no_personal_data) {
         (v1::CollectionOwner::Realm, true) => ("realm (no personal data)", collection.ttl_max),
         (v1::CollectionOwner::Realm, false) => ("realm", collection.ttl_max.or(collection.default_ttl)),
-        _ => ("account", None),
+        _ => ("account", collection.ttl_max),
     };
     vec![
         name.clone(),
@@ -229,5 +237,6 @@ fn row((name, collection): (&String, &v1::Collection)) -> Vec<String> {
         owner.to_owned(),
         ttl_max.map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
         collection.sessions().to_string(),
+        collection.evict_oldest().to_string(),
     ]
 }

@@ -24,6 +24,7 @@ pub(crate) mod receipt;
 pub(crate) mod recover;
 pub(crate) mod retention;
 pub(crate) mod serve;
+pub(crate) mod session;
 pub(crate) mod test_node;
 pub(crate) mod top;
 pub(crate) mod undo;

@@ -27,6 +27,7 @@ pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Fa
         name: name.clone(),
         request_id: command.change.request_id(),
         context: command.change.why.context(),
+        kept_session: None,
     };
     let response = global.client()?.end_sessions(request, &global.call()).await?;
     let document = json!({ "name": name, "revision": response.revision });

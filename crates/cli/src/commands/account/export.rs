@@ -39,6 +39,10 @@ pub(crate) struct Export {
     /// owner can read it.
     #[arg(long, default_value = "-")]
     file: PathBuf,
+    /// Include the values of sessions, such as devices and addresses, but not their keys. Use this
+    /// only if no value has a secret.
+    #[arg(long)]
+    session_values: bool,
     #[command(flatten)]
     freshness: Freshness,
     #[command(flatten)]
@@ -89,6 +93,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         name: global.account_name(&export.account),
         consistency: export.freshness.consistency()?,
         context: export.why.context(),
+        include_session_values: export.session_values,
     };
     let stream = global
         .client()?
@@ -167,7 +172,7 @@ impl<'d, W: Write> Writer<'d, W> {
             for name in &head.withheld_collections {
                 note!(
                     "the contents of the collection {name} are withheld; if they cannot let anyone into the account, \
-                     run `holdfast collection set {name} --secret false`"
+                     run `holdfast collection set {name} --secret false`, or for sessions add --session-values"
                 );
             }
             self.document.begin(&mut self.out, &head)?;

@@ -99,7 +99,7 @@ fn printable(text: &str) -> String {
     text.chars().map(escaped).collect()
 }
 
-fn value_text(item: &ItemJson) -> String {
+pub(super) fn value_text(item: &ItemJson) -> String {
     let data = item.data.as_ref().map(|data| format!("base64:{data}"));
     item.json.as_deref().map(printable).or(data).unwrap_or_default()
 }

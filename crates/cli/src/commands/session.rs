@@ -1,0 +1,200 @@
+//! `holdfast session …`
+
+use std::io::{BufRead, Read};
+
+use clap::{Args, Subcommand};
+use holdfast_client::{CallOptions, Client, Sessions, v1};
+use holdfast_formats::json::ItemJson;
+use serde_json::{Value, json};
+
+use super::item::value_text;
+use crate::terminal::args::{Change, Global};
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::{self, Format};
+
+/// The libraries make tokens of 43 characters.
+const TOKEN_BYTES_MAX: u64 = 4_096;
+
+/// List, check, rotate and end the sessions of accounts.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Session {
+    /// List the sessions of an account, oldest first.
+    List(Of),
+    /// End one session of an account. Fails if it has none with this ID.
+    End(One),
+    /// End all sessions of an account but one, in all collections. Fails and ends nothing if the
+    /// account has no session with this ID.
+    EndOthers(One),
+    /// Show the session of the token on standard input. Fails if it has none.
+    Check {
+        /// A collection that is declared with --sessions.
+        collection: String,
+        /// Count this as a use of the session, which restarts its idle timeout.
+        #[arg(long)]
+        slide: bool,
+    },
+    /// Replace the token on standard input, and print the new one. The old one is then invalid.
+    Rotate {
+        /// A collection that is declared with --sessions.
+        collection: String,
+    },
+}
+
+/// The sessions of one account.
+#[derive(Debug, Args)]
+pub(crate) struct Of {
+    /// Id of the account.
+    account: String,
+    /// A collection that is declared with --sessions.
+    collection: String,
+}
+
+/// One session.
+#[derive(Debug, Args)]
+pub(crate) struct One {
+    #[command(flatten)]
+    of: Of,
+    /// The session's ID, as `session list` shows it.
+    id: String,
+    #[command(flatten)]
+    change: Change,
+}
+
+/// Runs the command.
+pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failure> {
+    let (client, call) = (global.client()?, global.call());
+    let sessions = |collection: &str| client.sessions(global.realm_name(), collection, call.clone());
+    let no_session = || Failure::new(Exit::NotFound, "this token has no session");
+    match command {
+        Session::List(of) => list(global, sessions(&of.collection).list(&of.account).await?),
+        Session::End(one) => one.end(global, &client, &call).await,
+        Session::EndOthers(one) => {
+            one.end_others(global, &client, &sessions(&one.of.collection))
+                .await
+        }
+        Session::Check { collection, slide } => {
+            let sessions = if *slide {
+                sessions(collection).sliding()
+            } else {
+                sessions(collection)
+            };
+            let found = sessions.check(&token()?, &[]).await?;
+            let (document, row) = shown(found.and_then(|found| found.item).ok_or_else(no_session)?);
+            let account = document["account_id"].as_str().unwrap_or_default().to_owned();
+            let names = ["id", "started", "last use", "expires", "value"];
+            let fields: Vec<_> = [("account", account)]
+                .into_iter()
+                .chain(names.into_iter().zip(row))
+                .collect();
+            output::result(global.output, &document, || output::fields(&fields))
+        }
+        Session::Rotate { collection } => {
+            let new = sessions(collection)
+                .rotate(&token()?, None)
+                .await?
+                .ok_or_else(no_session)?;
+            output::result(global.output, &json!({ "token": new.as_str() }), || {
+                new.as_str().to_owned()
+            })
+        }
+    }
+}
+
+/// Arguments are visible to other users of the machine, so a token comes from standard input.
+fn token() -> Result<String, Failure> {
+    let mut line = String::new();
+    let read = std::io::stdin().lock().take(TOKEN_BYTES_MAX).read_line(&mut line);
+    read.map_err(|error| Failure::io("standard input", &error))?;
+    match line.trim_start_matches('\u{feff}').trim() {
+        "" => Err(Failure::usage("standard input has no token")),
+        token => Ok(token.to_owned()),
+    }
+}
+
+fn list(global: &Global, sessions: Vec<v1::Item>) -> Result<(), Failure> {
+    let (documents, rows): (Vec<_>, Vec<_>) = sessions.into_iter().map(shown).unzip();
+    match global.output {
+        Format::Json => documents
+            .iter()
+            .try_for_each(|one| output::line(&one.to_string())),
+        Format::Human if rows.is_empty() => output::line("the account has no sessions"),
+        Format::Human => output::line(&output::table(
+            &["ID", "STARTED", "LAST USE", "EXPIRES", "VALUE"],
+            rows,
+        )),
+    }
+}
+
+/// A session as JSON and as a row. Neither has its key.
+fn shown(mut item: v1::Item) -> (Value, Vec<String>) {
+    let session = item.session.take().unwrap_or_default();
+    let (item, start) = (
+        ItemJson::from(item),
+        session.start_time.map(holdfast_formats::json::time_text),
+    );
+    let mut document = json!({
+        "id": session.id,
+        "account_id": item.account_id,
+        "start_time": start,
+        "last_use_time": item.update_time,
+        "expire_time": item.expire_time,
+    });
+    match (&item.json, &item.data) {
+        (Some(text), _) => document["json"] = text.as_str().into(),
+        (None, data) => document["data"] = data.as_deref().into(),
+    }
+    let value = value_text(&item);
+    let times = [start, item.update_time, item.expire_time].map(Option::unwrap_or_default);
+    (document, [&[session.id][..], &times, &[value]].concat())
+}
+
+impl One {
+    async fn end(&self, global: &Global, client: &Client, call: &CallOptions) -> Result<(), Failure> {
+        let request = v1::EndSessionRequest {
+            parent: format!(
+                "{}/collections/{}",
+                global.account_name(&self.of.account),
+                self.of.collection
+            ),
+            session_id: self.id.clone(),
+            request_id: self.change.request_id(),
+            context: self.change.why.context(),
+        };
+        if !client.end_session(request, call).await?.ended {
+            return Err(self.missing());
+        }
+        output::result(global.output, &json!({ "id": self.id, "ended": true }), || {
+            format!("the session {} has ended", self.id)
+        })
+    }
+
+    async fn end_others(&self, global: &Global, client: &Client, sessions: &Sessions) -> Result<(), Failure> {
+        let mut all = sessions.list(&self.of.account).await?.into_iter();
+        let kept = all.find(|item| item.session.as_ref().is_some_and(|session| session.id == self.id));
+        let kept = ItemJson::from(kept.ok_or_else(|| self.missing())?);
+        let request = v1::EndSessionsRequest {
+            name: global.account_name(&self.of.account),
+            request_id: self.change.request_id(),
+            context: self.change.why.context(),
+            kept_session: Some(v1::KeptSession {
+                collection: self.of.collection.clone(),
+                key: kept.key,
+            }),
+        };
+        client.end_sessions(request, &global.call()).await?;
+        output::result(global.output, &json!({ "kept": self.id }), || {
+            format!("all sessions but {} have ended", self.id)
+        })
+    }
+
+    fn missing(&self) -> Failure {
+        let Of { account, collection } = &self.of;
+        Failure::new(
+            Exit::NotFound,
+            "the account has no session with this ID, so nothing has ended",
+        )
+        .hint(format!(
+            "`holdfast session list {account} {collection}` shows the IDs"
+        ))
+    }
+}
