@@ -40,7 +40,7 @@ pub use self::items::{
 pub use self::lifecycle::{LifecycleChange, SUPPORT};
 pub use self::logins::{LOGIN_ACCOUNTS, LoginEvent, LoginFact, RestrictionEnds};
 pub use self::outcome::{AccountView, ImportAction, Outcome, Output, RESTRICTING, Reason, State, restricts};
-pub use self::sessions::{Ends, SessionEvent, SessionFact, Ticket};
+pub use self::sessions::{DeviceFact, Ends, SessionEvent, SessionFact, Ticket};
 
 /// All operations of a run, in any order, and the changes that consumers received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

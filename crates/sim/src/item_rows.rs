@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
-use holdfast_accounts::{View as _, item_bytes, key_claim, kind, usage_of};
+use holdfast_accounts::{ItemKey, SessionDueKey, View as _, item_bytes, key_claim, kind, usage_of};
 use holdfast_keys::Keyring;
 use holdfast_machine::envelope;
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{
-    Account, AccountId, AccountState, Family, LoginNamespace, Millis, Owner, RowKind, Stamp, Tally, Usage,
+    Account, AccountId, AccountState, Family, ItemPlace, LoginNamespace, Millis, Owner, RowKind, Stamp,
+    Tally, Usage,
 };
 
 use crate::history::ITEM_ACCOUNTS;
@@ -44,6 +45,7 @@ pub(crate) fn check(view: &Arc<dyn View>, log_clock: Millis) -> Result<Vec<Strin
         }
         problems.extend(check_inventory(&**view, &ring, &rows, &Account::of_realm())?);
         problems.extend(check_expiries(&ring, &rows)?);
+        problems.extend(check_sessions(&ring, &rows)?);
         problems.extend(check_claims(&ring, &rows, log_clock)?);
         let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
         for row in item::scan(&**view, &ring, realm, Scope::Realm, None) {
@@ -144,6 +146,41 @@ fn check_expiries(ring: &Keyring, rows: &RowView) -> Result<Option<String>, Engi
     }))
 }
 
+/// The deadlines are those that the sessions name. An inventory lists only sessions that it has.
+fn check_sessions(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
+    let (view, realm) = (rows.stored(), rows.realm());
+    let all = schema::session::due_until(view, Millis(u64::MAX), None, usize::MAX)?.into_iter();
+    let mut deadlines: BTreeSet<_> = all
+        .filter(|due| due.realm == realm.number)
+        .map(|due| due.key)
+        .collect();
+    let mut problems = Vec::new();
+    for row in item::scan(view, ring, realm, Scope::Realm, None) {
+        let Some((key, item)) = row?.item else { continue };
+        let Some(deadline) = item.due() else { continue };
+        let inventory = item::inventory(view, realm, &key.account)?.unwrap_or_default();
+        for (name, tally) in &inventory.collections {
+            for listed in &tally.logins {
+                let listed = ItemKey::new(&key.account, &ItemPlace::new(name, listed));
+                let row = rows.get::<kind::Item>(&listed)?;
+                if row.is_none_or(|row| inventory.has_deleted(name, &row.value)) {
+                    problems.push(format!("{listed:?} is listed for eviction, but is gone"));
+                }
+            }
+        }
+        let due = SessionDueKey { deadline, item: key };
+        if !deadlines.remove(&due) {
+            problems.push(format!("a session lacks its deadline {due:?}"));
+        }
+    }
+    problems.extend(
+        deadlines
+            .iter()
+            .map(|due| format!("the deadline {due:?} has outlived its session")),
+    );
+    Ok(problems)
+}
+
 /// Each item with a unique key has the claim on it, and each such claim has the row of an item.
 fn check_claims(ring: &Keyring, rows: &RowView, log_clock: Millis) -> Result<Vec<String>, EngineError> {
     let (view, realm) = (rows.stored(), rows.realm());
@@ -201,7 +238,10 @@ fn without_realm(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTreeSet
             continue;
         }
         // The realm follows a prefix, or the placement and the slot.
-        let at = if matches!(kind.family(), Family::Meta | Family::Search | Family::Audit) {
+        let at = if matches!(
+            kind.family(),
+            Family::Meta | Family::Search | Family::Audit | Family::Due
+        ) {
             5
         } else {
             4

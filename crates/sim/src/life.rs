@@ -14,6 +14,7 @@
 //! | *mirror* | `mirror`, while another database takes the writes |
 //! | *repair* | `repair`, after a job was stopped |
 //! | *sessions* | `judges::sessions`, after each restore and at the end |
+//! | *sliding* | `sliding`, beside retention and wrong clocks |
 //!
 //! The monitor checks each cluster as in other runs. A life ends at its first violation, because
 //! the model is of no use after it.
@@ -31,6 +32,7 @@ mod reading;
 mod receipts;
 mod repair;
 mod sessions;
+mod sliding;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -177,6 +179,7 @@ impl World<'_> {
                 for_ms,
                 restarts,
             } => Box::pin(self.wrong_clocks(*by_ms, *for_ms, *restarts)).await,
+            Chapter::Sliding => Box::pin(self.slide_in_peace()).await,
             Chapter::Restore { back } => self.restore(*back).await,
             Chapter::Mirror { fault, for_ms } => self.mirror(fault, *for_ms).await,
             Chapter::Repair { fault, for_ms } => Box::pin(self.repair(fault, *for_ms)).await,

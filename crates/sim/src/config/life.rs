@@ -70,6 +70,8 @@ pub enum Chapter {
         /// Whether all nodes are off when it begins, so that none sees the leap.
         restarts: bool,
     },
+    /// People only use their sessions, while retention looks for unused accounts.
+    Sliding,
     /// A read replica must get 3 MB over a slow link.
     SlowLink {
         /// The link's bandwidth.

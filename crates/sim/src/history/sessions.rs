@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 pub enum Ticket {
     /// A session stamp.
     Stamp(String),
-    /// A session, by its key. No key is used twice, and no session expires within a run.
+    /// A session, by its key. No key is used twice. Only the sessions of [`DeviceFact`]s expire
+    /// within a run.
     Session(String),
 }
 
@@ -51,6 +52,42 @@ pub enum SessionFact {
         /// False: the client cannot know whether it has ended them.
         is_certain: bool,
     },
+    /// Something about a session that expires, slides and is evicted.
+    Device {
+        /// Names the session through all its rotations.
+        device: String,
+        /// What the answer says.
+        fact: DeviceFact,
+    },
+}
+
+/// What an answer says about the session of a device. Times are the cluster's, in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeviceFact {
+    /// A login has begun the session at this time. `None`: its outcome is unknown.
+    Began(Option<u64>),
+    /// A call may have let it last until this time.
+    Asked(u64),
+    /// An answer has said that it lasts until this time.
+    Promised(u64),
+    /// A check has found it.
+    Found {
+        /// Its public ID.
+        id: String,
+        /// Its start.
+        start_ms: u64,
+        /// Its expiry.
+        expire_ms: u64,
+        /// The time of the check.
+        check_ms: u64,
+    },
+    /// A check has not found it under this key.
+    Missed(Ticket),
+    /// It was ended by its ID. The event's `returned` says whether that is certain.
+    Ended,
+    /// Its account has listed this many sessions.
+    Listed(usize),
 }
 
 /// The tickets that an event ends.

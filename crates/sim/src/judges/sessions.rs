@@ -8,12 +8,16 @@
 //! - A ticket that was found invalid stays so.
 //! - No other event ends a ticket.
 //!
+//! `devices` has the further properties of sessions that expire.
+//!
 //! *Algorithm.* One call is before another if it returned before the other began. A valid ticket
 //! is wrong if a certain ending lies between its first sight and now. An invalid one is wrong if no
 //! ending can have happened since its last sight.
 //!
 //! *What it cannot detect.* A ticket that ends without a cause while an ending of its account has
 //! an unknown outcome, and a write that is refused for another reason than an ended ticket.
+
+pub(crate) mod devices;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +38,7 @@ pub fn judge(events: &[SessionEvent]) -> Verdict {
         own.extend(&of_realm);
         for event in &own {
             let wrong = match &event.fact {
+                SessionFact::Device { device, fact } => devices::wrong(event, (device, fact), &own, events),
                 SessionFact::Valid(ticket) | SessionFact::Created { session: ticket, .. } => {
                     ended_before(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
                 }
@@ -78,7 +83,7 @@ pub fn go_back(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
 fn sights<'e>(ticket: &Ticket, all: &[&'e SessionEvent]) -> impl Iterator<Item = &'e SessionEvent> {
     all.iter().copied().filter(move |event| match &event.fact {
         SessionFact::Valid(one) | SessionFact::Created { session: one, .. } => one == ticket,
-        SessionFact::Invalid(_) | SessionFact::Ended { .. } => false,
+        SessionFact::Invalid(_) | SessionFact::Ended { .. } | SessionFact::Device { .. } => false,
     })
 }
 

@@ -15,7 +15,7 @@ use crate::one_run::PATIENCE;
 use crate::privacy::{PURPOSE, REALM, name, with_rules};
 use crate::workload::convert::duration;
 use crate::workload::request::request_id;
-use crate::workload::sessions;
+use crate::workload::sessions::{self, devices};
 
 /// An account that every state of every cluster has.
 pub(super) const WITNESS: &str = "witness";
@@ -148,9 +148,10 @@ impl World<'_> {
             ..Default::default()
         };
         if self.configuration.workload.sessions {
-            config
-                .collections
-                .insert(sessions::COLLECTION.into(), sessions::rules());
+            config.collections.extend([
+                (sessions::COLLECTION.into(), sessions::rules()),
+                (devices::DEVICES.into(), devices::rules()),
+            ]);
         }
         let (rules, mask) = with_rules(config, &["purposes", "collections", "deletion_grace"]);
         call!(

@@ -56,6 +56,10 @@ impl World<'_> {
         let (began, ttl_ms) = (Instant::now(), for_ms + REST_MS);
         self.put_for("during", ttl_ms).await?;
         let (ttl, answered) = (Duration::from_millis(ttl_ms), Instant::now());
+        let slider = match self.configuration.workload.sessions {
+            true => Some(Box::pin(self.begin_sliding()).await?),
+            false => None,
+        };
         let watch = async {
             while began.elapsed() < Duration::from_millis(for_ms) {
                 self.judge(who).await?;
@@ -76,6 +80,9 @@ impl World<'_> {
                 JUDGE,
                 "a session from the wrong time has ended early".into(),
             ));
+        }
+        if let Some(key) = slider {
+            Box::pin(self.judge_slid_in_wrong_time(&key)).await?;
         }
         sleep_until(answered + ttl + LATE).await;
         if self.has("during").await? {

@@ -39,7 +39,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn service(&self, seed: u64) -> Service {
+    pub(super) fn service(&self, seed: u64) -> Service {
         Service {
             client: self.client.borrow().clone(),
             options: self.options(),

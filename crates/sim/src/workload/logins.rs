@@ -28,7 +28,7 @@ pub(super) use self::sessions::declare;
 use super::dice::Dice;
 use super::repeats::Late;
 use super::request::{REALM, name, request_id};
-use super::sessions::{COLLECTION, Known, Service, rules};
+use super::sessions::{COLLECTION, Known, Service, devices, rules};
 use super::{Recorder, convert};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
@@ -59,11 +59,20 @@ pub(super) fn run(
     let (cluster, recorder, configuration) = (Arc::clone(cluster), recorder.clone(), configuration.clone());
     async move {
         let mut seeds = Dice::new(configuration.seed, CHOICES);
-        let (mut number, mut has_sessions) = (0, false);
+        let (mut number, mut has_sessions, mut has_devices) = (0, false, false);
         while Instant::now() < until {
             number += 1;
             if configuration.workload.sessions && !has_sessions {
-                has_sessions = Box::pin(declare_sessions(&cluster, &configuration, &recorder)).await;
+                let declared = Box::pin(sessions::add_collection(
+                    &cluster.operators_client(),
+                    COLLECTION,
+                    rules(),
+                ))
+                .await;
+                has_sessions = declared.is_ok();
+            }
+            if has_sessions && !has_devices {
+                has_devices = Box::pin(declare_devices(&cluster, &configuration, &recorder)).await;
             }
             let pair = Arc::new(Pair {
                 number,
@@ -94,14 +103,14 @@ pub(super) fn run(
     }
 }
 
-/// Declares the collection that the store ends. That fails until the upgrade is final.
-async fn declare_sessions(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
+/// Declares the collection of sessions that expire. That fails until the upgrade is final.
+async fn declare_devices(cluster: &Cluster, configuration: &Configuration, recorder: &Recorder) -> bool {
     let client = cluster.operators_client();
-    let is_declared = sessions::add_collection(&client, COLLECTION, rules())
+    let is_declared = sessions::add_collection(&client, devices::DEVICES, devices::rules())
         .await
         .is_ok();
     if is_declared && !configuration.gets_all_features() {
-        recorder.violation("sessions were declared before the upgrade was final".into());
+        recorder.violation("eviction was declared before the upgrade was final".into());
     }
     is_declared
 }

@@ -2,9 +2,12 @@
 //!
 //! The service also sends outdated stamps and ended sessions on purpose. Meanwhile, the clients in
 //! `logins` change the same accounts, and record which sessions their changes end. In a long life,
-//! the clients in `life` do that. `judges::sessions` checks the answers.
+//! the clients in `life` do that. `judges::sessions` checks the answers. `devices` adds sessions
+//! that expire.
 
-use std::collections::BTreeMap;
+pub(crate) mod devices;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +67,10 @@ pub(crate) type Known = Arc<Mutex<BTreeMap<String, Received>>>;
 pub(crate) struct Received {
     stamps: Vec<String>,
     keys: Vec<String>,
+    /// The keys of its sessions in the collection of `devices`.
+    devices: Vec<String>,
+    /// The slides that checks have led to, in either collection.
+    slides: Vec<v1::SlideSessionRequest>,
 }
 
 /// One client of the service.
@@ -79,7 +86,10 @@ pub(crate) struct Service {
 impl Service {
     /// Does one thing with the sessions of an account. `Some`: it has created one with a stamp.
     pub(crate) async fn step(&mut self, id: &str) -> Option<String> {
-        let choice = self.dice.below(18);
+        if self.dice.percent(50) {
+            Box::pin(self.use_device(id)).await;
+        }
+        let choice = self.dice.below(21);
         let Some(key) = self.recent_session(id).filter(|_| choice >= 6) else {
             return Box::pin(self.log_in(id)).await;
         };
@@ -88,6 +98,9 @@ impl Service {
             10 | 11 => Box::pin(self.extend(id, key)).await,
             12 | 13 => Box::pin(self.put_without_stamp(id, key)).await,
             14 | 15 => Box::pin(self.rotate(id, key)).await,
+            16..=18 => Box::pin(self.check_and_slide(id, COLLECTION, &key))
+                .await
+                .map(drop),
             _ => Box::pin(self.log_out(id, key)).await,
         };
         None
@@ -101,14 +114,19 @@ impl Service {
         }
     }
 
-    /// Looks up the newest sessions of all accounts.
+    /// Looks up the newest sessions of all accounts, but those that expire.
     pub(crate) async fn read_again(&self) {
         let events = self.recorder.sessions(|events| events.clone());
+        let devices = events.iter().filter_map(|event| match &event.fact {
+            SessionFact::Device { device, .. } => Some(device.clone()),
+            _ => None,
+        });
+        let devices: BTreeSet<String> = devices.collect();
         let sessions = events.into_iter().rev().filter_map(|event| match event.fact {
             SessionFact::Created {
                 session: Ticket::Session(key),
                 ..
-            } => Some((event.account, key)),
+            } if !devices.contains(devices::device_of(&key)) => Some((event.account, key)),
             _ => None,
         });
         for (id, key) in sessions.take(READ_AGAIN).collect::<Vec<_>>() {

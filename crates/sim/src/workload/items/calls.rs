@@ -502,6 +502,7 @@ impl Pair {
         };
         let counter = self.client.increment_item(request, &self.options).await?;
         Ok(self.found([v1::Item {
+            session: None,
             name: match counter.account.as_str() {
                 "" => name,
                 found => name.replacen(&self.account(NO_ACCOUNT), found, 1),

@@ -73,7 +73,7 @@ impl Person {
             3..=6 => Box::pin(self.rehash(side)).await,
             7..=9 => Box::pin(self.change_password(side, kept)).await,
             10 => Box::pin(self.revoke_and_add(side, kept)).await,
-            11 => Box::pin(self.end_sessions(side)).await,
+            11 => Box::pin(self.end_sessions(side, kept)).await,
             12 | 13 => Box::pin(self.link_and_unlink(side)).await,
             14 if self.pair.may_end_realm && self.dice.percent(30) => {
                 Box::pin(self.end_realm(side, kept)).await
@@ -138,15 +138,19 @@ impl Person {
             .map(drop)
     }
 
-    async fn end_sessions(&mut self, side: Side) -> Option<()> {
+    async fn end_sessions(&mut self, side: Side, kept: Option<String>) -> Option<()> {
+        let (kept_session, ends) = keeping(kept.filter(|_| self.dice.percent(50)));
         let request = v1::EndSessionsRequest {
             name: self.name(side),
             request_id: self.request_id(),
             context: None,
+            kept_session,
         };
-        let invoked = trace::now();
+        let (invoked, id) = (trace::now(), self.pair.account(side));
         let answer = self.client.end_sessions(request, &self.options).await;
-        self.note_ending(side, invoked, "EndSessions", &answer)
+        self.sessions
+            .note_ending(&id, invoked, "EndSessions", ends, &answer);
+        answer.ok().map(drop)
     }
 
     /// Checks a session before and after, because this ending writes none of the session's rows.

@@ -1,0 +1,131 @@
+//! Sessions that expire, slide, rotate and are evicted.
+//!
+//! *Properties.*
+//!
+//! - A session keeps its ID and its start through rotations, and ends at most [`ABSOLUTE_MS`] after
+//!   that start.
+//! - It lasts at most [`IDLE_MS`] after the last check that has slid it, however late the slide
+//!   arrives.
+//! - It lasts as long as an answer has promised, unless it is ended, or [`LIMIT`] newer logins
+//!   evict it. No account has more sessions than that.
+//! - After an acknowledged end by its ID, no check finds it under any key.
+//!
+//! *Algorithm.* The times are those in the cluster's answers, so wrong clocks excuse nothing. A
+//! miss is early if a later check still shows a time before the promised one.
+//!
+//! *What it cannot detect.* An early miss that no check follows in time, and a session that is
+//! found after the expiry that it shows. The judge of items covers the latter.
+
+use super::still_valid;
+use crate::history::{DeviceFact, SessionEvent, SessionFact, Ticket};
+
+/// The idle timeout of these sessions, in milliseconds.
+pub(crate) const IDLE_MS: u64 = 2_500;
+/// Their absolute timeout.
+pub(crate) const ABSOLUTE_MS: u64 = 5_000;
+/// The most sessions of one account.
+pub(crate) const LIMIT: usize = 3;
+
+type Wrong<'e> = Option<(&'static str, &'e SessionEvent)>;
+
+/// The facts about devices among these events.
+fn facts<'e>(
+    events: impl IntoIterator<Item = &'e SessionEvent>,
+) -> impl Iterator<Item = (&'e SessionEvent, &'e str, &'e DeviceFact)> {
+    events.into_iter().filter_map(|event| match &event.fact {
+        SessionFact::Device { device, fact } => Some((event, device.as_str(), fact)),
+        _ => None,
+    })
+}
+
+/// What is wrong with an event, and the event that shows it. `own` are those of its account.
+pub(super) fn wrong<'e>(
+    event: &'e SessionEvent,
+    (device, fact): (&str, &DeviceFact),
+    own: &[&'e SessionEvent],
+    all: &'e [SessionEvent],
+) -> Wrong<'e> {
+    let same = facts(own.iter().copied()).filter(|(_, other, _)| *other == device);
+    let same: Vec<_> = same.map(|(event, _, fact)| (event, fact)).collect();
+    match fact {
+        DeviceFact::Found {
+            id,
+            start_ms,
+            expire_ms,
+            ..
+        } => found(event, (id, *start_ms, *expire_ms), &same),
+        DeviceFact::Missed(ticket) => missed(event, (device, ticket), &same, (own, all)),
+        DeviceFact::Listed(count) => (*count > LIMIT).then_some(("an account has too many sessions", event)),
+        _ => None,
+    }
+}
+
+fn found<'e>(
+    event: &'e SessionEvent,
+    (id, start_ms, expire_ms): (&str, u64, u64),
+    same: &[(&'e SessionEvent, &DeviceFact)],
+) -> Wrong<'e> {
+    if expire_ms > start_ms + ABSOLUTE_MS {
+        return Some(("a session outlives its absolute timeout", event));
+    }
+    let is_granted = |(other, fact): &(&SessionEvent, &DeviceFact)| {
+        other.invoked <= event.returned && matches!(fact, DeviceFact::Asked(until) if expire_ms <= *until)
+    };
+    if !same.iter().any(is_granted) {
+        return Some(("a session lasts longer than any use has asked", event));
+    }
+    same.iter().find_map(|(other, fact)| match fact {
+        // A correction of the clocks can only move a start back.
+        DeviceFact::Began(Some(began)) if start_ms > *began => Some(("a session has started anew", *other)),
+        DeviceFact::Found { id: known, .. } if known != id => Some(("a session has another ID", *other)),
+        DeviceFact::Ended if other.returned < event.invoked => Some(("an ended session is found", *other)),
+        _ => None,
+    })
+}
+
+fn missed<'e>(
+    event: &SessionEvent,
+    (device, ticket): (&str, &Ticket),
+    same: &[(&'e SessionEvent, &DeviceFact)],
+    (own, all): (&[&'e SessionEvent], &'e [SessionEvent]),
+) -> Wrong<'e> {
+    still_valid(event, ticket, own)?;
+    let (mut promised, mut began) = (0, None);
+    for (other, fact) in same {
+        match fact {
+            DeviceFact::Ended if other.invoked <= event.returned => return None,
+            DeviceFact::Promised(until) if other.returned < event.invoked => promised = promised.max(*until),
+            DeviceFact::Began(start) => began = *start,
+            _ => {}
+        }
+    }
+    let began = began?;
+    let may_evict = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
+        let may_be_newer =
+            matches!(fact, DeviceFact::Began(start) if start.is_none_or(|start| start >= began));
+        may_be_newer && *name != device && other.invoked <= event.returned
+    };
+    // The login that evicts may have been evaluated earlier than the session that it finds.
+    let overlaps = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
+        let is_own_login = |(own, fact): &(&SessionEvent, &DeviceFact)| {
+            matches!(fact, DeviceFact::Began(_)) && own.invoked <= other.returned
+        };
+        matches!(fact, DeviceFact::Began(_))
+            && *name != device
+            && other.invoked <= event.returned
+            && same.iter().any(is_own_login)
+    };
+    if facts(own.iter().copied())
+        .filter(|one| may_evict(one) || overlaps(one))
+        .count()
+        >= LIMIT
+    {
+        return None;
+    }
+    facts(all).find_map(|(other, _, fact)| match fact {
+        DeviceFact::Found { check_ms, .. } if event.returned < other.invoked && *check_ms < promised => {
+            Some(("a session has ended before its time", other))
+        }
+        _ => None,
+    })
+}
