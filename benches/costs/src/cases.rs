@@ -35,7 +35,7 @@ pub(crate) enum Case {
     CachedCheck,
     /// A get of a cached account, on a follower.
     Get,
-    /// An extension of a cached session, on all nodes together.
+    /// A slide of a cached session, on all nodes together.
     Extension,
     /// The same calls, for each log entry, on the leader and on one follower.
     LogEntry,

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_bench::{
-    Existing, Failure, Holdfast, Login, Population, Session, Sessions, Shape, Store, messages,
+    Existing, Extension, Failure, Holdfast, Login, Population, Session, Sessions, Shape, Store, messages,
 };
 use holdfast_client::{CallOptions, Client, v1};
 
@@ -77,11 +77,18 @@ pub(crate) async fn get(node: &Connection, people: Range<usize>) -> Result<()> {
     sent.await.map(drop)
 }
 
-/// Extends their first sessions.
+/// Slides their first sessions. Each is the first item of its account, and so has the version 1.
 pub(crate) async fn extend(node: &Connection, people: Range<usize>) -> Result<()> {
-    let lifetime = Duration::from_hours(24);
-    let request = |person| Sessions::Real.extension(REALM, &session(person, 0).session_key, lifetime);
-    let sent = node.send::<_, v1::UpdateItemResponse>(people.map(request).collect());
+    let request = |person| {
+        let extension = Extension {
+            account: &PEOPLE.id(person as u64),
+            key: &session(person, 0).session_key,
+            version: 1,
+            lifetime: Duration::from_hours(24),
+        };
+        Sessions::Real.slide(REALM, extension)
+    };
+    let sent = node.send::<_, v1::SlideSessionResponse>(people.map(request).collect());
     sent.await.map(drop)
 }
 

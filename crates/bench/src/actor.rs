@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use crate::plan::Plan;
 use crate::record::Population;
 use crate::tally::Tally;
-use crate::target::{Change, Class, Existing, Failure, Found, Login, Session, Updated};
+use crate::target::{Change, Class, Existing, Extension, Failure, Found, Login, Session, Updated};
 use crate::visits::{self, Visits};
 use crate::workload::{FIRST_VERSION, Keys, Operation};
 
@@ -238,14 +238,14 @@ impl<S: Session> Actor<S> {
         let number = self.world.keys.next(&mut self.random);
         let (key, began) = (self.random.random(), Instant::now());
         let login = new_login(self.world.plan.population, number, key, &mut self.random);
-        log_in(
+        let version = log_in(
             &mut self.session,
             self.world.plan.population.id(number),
             Login { is_gathered, ..login },
         )
         .await?;
         if let Some(visits) = &self.world.visits {
-            visits.add(number, key, began);
+            visits.add(number, (key, version), began);
         }
         Ok(())
     }
@@ -265,7 +265,13 @@ impl<S: Session> Actor<S> {
         let Some(visit) = visits.recent(&mut self.random, began) else {
             return self.login(true).await;
         };
-        if !self.session.extend_session(&visit.key, lifetime).await? {
+        let extension = Extension {
+            account: &self.world.plan.population.id(visit.account),
+            key: &visit.key,
+            version: visit.version,
+            lifetime,
+        };
+        if !self.session.extend_session(extension).await? {
             return Err(missing("a session to extend"));
         }
         visits.extend(&visit, began);
@@ -335,11 +341,11 @@ pub(crate) fn new_login(population: Population, number: u64, key: u128, random: 
     }
 }
 
-/// Logs in, and checks that it was to this account.
-pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login) -> Result<(), Failure> {
+/// Logs in, and checks that it was to this account. Returns the session's version.
+pub(crate) async fn log_in(session: &mut impl Session, id: String, login: Login) -> Result<u64, Failure> {
     match session.login(login).await? {
-        Some(found) if found == id => Ok(()),
-        Some(found) => Err(mixed_up(&found, &id)),
+        Some(found) if found.account == id => Ok(found.version),
+        Some(found) => Err(mixed_up(&found.account, &id)),
         None => {
             let what = format!("{id} has never logged in; use --prepare with this workload");
             Err(Failure::new(Class::Missing, what))

@@ -7,14 +7,15 @@
 mod logins;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, Gather, ImportEvent, ImportOptions, new_request_id, v1};
 
 pub use self::logins::Sessions;
 use crate::messages::{self, failure, found};
 use crate::record::Record;
-use crate::target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
+use crate::target::{
+    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, Matches, Session, Store, Updated,
+};
 
 /// A cluster under load.
 pub struct Holdfast {
@@ -74,6 +75,7 @@ impl Store for Holdfast {
             parent: self.parent.clone(),
             options: self.options.clone(),
             sessions: self.sessions,
+            can_slide: tokio::sync::OnceCell::new(),
         };
         // This read opens the connection and finds the leader.
         session.get("bench-nobody").await?;
@@ -95,6 +97,7 @@ pub struct HoldfastSession {
     parent: String,
     options: CallOptions,
     sessions: Sessions,
+    can_slide: tokio::sync::OnceCell<bool>,
 }
 
 impl Session for HoldfastSession {
@@ -142,7 +145,7 @@ impl Session for HoldfastSession {
         messages::login_found(self.client.get_login_record(request, &self.options).await)
     }
 
-    async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
+    async fn login(&mut self, login: Login) -> Result<Option<LoggedIn>, Failure> {
         let client = &self.client;
         Box::pin(self.sessions.log_in(client, &self.parent, login, &self.options))
             .await
@@ -155,10 +158,17 @@ impl Session for HoldfastSession {
         Ok(session.map_err(failure)?.map(|session| session.account_id))
     }
 
-    async fn extend_session(&mut self, key: &str, lifetime: Duration) -> Result<bool, Failure> {
-        let request = self.sessions.extension(&self.parent, key, lifetime);
-        let done = logins::found(self.client.update_item(request, &self.options).await);
-        Ok(done.map_err(failure)?.is_some())
+    async fn extend_session(&mut self, extension: Extension<'_>) -> Result<bool, Failure> {
+        let (client, options) = (&self.client, &self.options);
+        let ask = || Box::pin(self.sessions.can_slide(client, &self.parent, options));
+        let done = if *self.can_slide.get_or_try_init(ask).await.map_err(failure)? {
+            let request = self.sessions.slide(&self.parent, extension);
+            client.slide_session(request, options).await.map(drop)
+        } else {
+            let request = self.sessions.update(&self.parent, extension);
+            client.update_item(request, options).await.map(drop)
+        };
+        Ok(logins::found(done).map_err(failure)?.is_some())
     }
 
     async fn usual_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {

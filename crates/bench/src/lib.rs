@@ -53,5 +53,7 @@ pub use plan::{Load, Options, Plan};
 pub use profile::Profile;
 pub use record::{Population, Record, Shape};
 pub use run::{Ended, Progress, Stage, prepare, prepare_logins, prepare_sessions, run, run_traced};
-pub use target::{Change, Class, Existing, Failure, Found, Login, Matches, Session, Store, Updated};
+pub use target::{
+    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, Matches, Session, Store, Updated,
+};
 pub use workload::{Distribution, Workload};

@@ -88,9 +88,9 @@ pub trait Session: Send + 'static {
     }
 
     /// Reads the login record, records a success, and stores a session. Each call waits for the one
-    /// before it. Returns the account's id, or `None` if no account with this email has logged in
-    /// before. By default, the store cannot do this.
-    fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<String>, Failure>> + Send {
+    /// before it. Returns `None` if no account with this email has logged in before.
+    /// By default, the store cannot do this.
+    fn login(&mut self, login: Login) -> impl Future<Output = Result<Option<LoggedIn>, Failure>> + Send {
         let what = format!("this store cannot record a login of {}", login.email);
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
@@ -102,14 +102,13 @@ pub trait Session: Send + 'static {
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
-    /// Lets a session last for this long from now, in the same way. Returns `false` if it has
+    /// Restarts the idle timeout of a session, in the same way. Returns `false` if it has
     /// ended. By default, the store cannot do this.
     fn extend_session(
         &mut self,
-        key: &str,
-        lifetime: Duration,
+        extension: Extension<'_>,
     ) -> impl Future<Output = Result<bool, Failure>> + Send {
-        let what = format!("this store cannot let the session {key} last for {lifetime:?}");
+        let what = format!("this store cannot extend the session {}", extension.key);
         std::future::ready(Err(Failure::new(Class::Unsupported, what)))
     }
 
@@ -152,6 +151,28 @@ pub struct Login {
     pub session_value: Vec<u8>,
     /// Whether the driver may combine its calls with those of other clients.
     pub is_gathered: bool,
+}
+
+/// The result of a login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoggedIn {
+    /// The id of the account.
+    pub account: String,
+    /// The version of the new session, or 0 if the store needs none to extend it.
+    pub version: u64,
+}
+
+/// The use of a session, with what a service knows of it after a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Extension<'a> {
+    /// The id of its account.
+    pub account: &'a str,
+    /// Its key.
+    pub key: &'a str,
+    /// See [`LoggedIn::version`].
+    pub version: u64,
+    /// Its idle timeout.
+    pub lifetime: Duration,
 }
 
 /// A new payload for an account.

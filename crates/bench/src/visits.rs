@@ -20,6 +20,8 @@ pub(crate) struct Visit {
     /// The number of its account.
     pub(crate) account: u64,
     pub(crate) key: String,
+    /// What its login has returned. 0 if it is dormant.
+    pub(crate) version: u64,
     /// Its position among all logins of the run. `None`: it is dormant.
     login: Option<usize>,
 }
@@ -27,6 +29,7 @@ pub(crate) struct Visit {
 struct Made {
     account: u64,
     key: u128,
+    version: u64,
     began: Instant,
     ends: Instant,
 }
@@ -56,7 +59,7 @@ impl Visits {
     }
 
     /// Notes a login that began at this time.
-    pub(crate) fn add(&self, account: u64, key: u128, began: Instant) {
+    pub(crate) fn add(&self, account: u64, (key, version): (u128, u64), began: Instant) {
         let mut recent = self.lock();
         while recent.made.front().is_some_and(|first| first.ends < began) {
             recent.made.pop_front();
@@ -65,6 +68,7 @@ impl Visits {
         recent.made.push_back(Made {
             account,
             key,
+            version,
             began,
             ends: began + self.lifetime,
         });
@@ -79,6 +83,7 @@ impl Visits {
             Visit {
                 account,
                 key: key_text(dormant_key(account)),
+                version: 0,
                 login: None,
             }
         })
@@ -95,6 +100,7 @@ impl Visits {
         Some(Visit {
             account: recent.made[at].account,
             key: key_text(recent.made[at].key),
+            version: recent.made[at].version,
             login: Some(recent.forgotten + at),
         })
     }
@@ -148,8 +154,8 @@ mod tests {
         let (visits, mut random) = (Visits::new(100 * second, 7), StdRng::seed_from_u64(1));
         assert!(visits.recent(&mut random, start).is_none());
         assert!(visits.any(&mut random, start).account < 7);
-        visits.add(10, 1, start);
-        visits.add(11, 2, start + 50 * second);
+        visits.add(10, (1, 0), start);
+        visits.add(11, (2, 0), start + 50 * second);
         let now = start + 80 * second;
         for _ in 0..20 {
             let visit = visits.recent(&mut random, now).expect("one is young");

@@ -152,9 +152,10 @@ impl Session for Memory {
         Ok(self.lookup(email).await?.map(|found| found.id))
     }
 
-    async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
+    async fn login(&mut self, login: Login) -> Result<Option<holdfast_bench::LoggedIn>, Failure> {
         let id = self.login_record(&login.email).await?;
-        Ok(id.filter(|id| self.state.lock().unwrap().logged_in.contains(id)))
+        let id = id.filter(|id| self.state.lock().unwrap().logged_in.contains(id));
+        Ok(id.map(|account| holdfast_bench::LoggedIn { account, version: 0 }))
     }
 
     async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {

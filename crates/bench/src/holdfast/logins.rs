@@ -4,13 +4,14 @@
 //! is rare in production, but would be the rule in a benchmark. So an account's first login is
 //! dated long ago, and each further one a minute after the one before.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{StreamExt, TryStreamExt};
 use holdfast_client::{CallOptions, Client, ClientError, v1};
+use tonic::Code;
 
 use crate::messages;
-use crate::target::Login;
+use crate::target::{Extension, LoggedIn, Login};
 
 const METHOD: &str = "password";
 const SESSION_TTL_S: i64 = 86_400;
@@ -90,22 +91,24 @@ impl Sessions {
         client.update_realm(request, options).await.map(drop)
     }
 
-    /// Returns the account's id, or `None` if it has never logged in.
+    /// Returns `None` if the account has never logged in.
     pub(super) async fn log_in(
         self,
         client: &Client,
         parent: &str,
         login: Login,
         options: &CallOptions,
-    ) -> Result<Option<String>, ClientError> {
+    ) -> Result<Option<LoggedIn>, ClientError> {
         let request = messages::login_record(parent, &login.email);
         let record = client.get_login_record(request, options).await?;
         let Some(request) = self.completion(record, login) else {
             return Ok(None);
         };
         let id = request.name.rsplit('/').next().map(str::to_owned);
-        client.complete_login(request, options).await?;
-        Ok(id)
+        let etag = client.complete_login(request, options).await?.session_etag;
+        // With a wrong version, the session's slides fail.
+        let version = etag.parse().unwrap_or_default();
+        Ok(id.map(|account| LoggedIn { account, version }))
     }
 
     /// The second call of a login. `None`: the account has never logged in.
@@ -151,20 +154,54 @@ impl Sessions {
         }
     }
 
-    /// A request that lets the session with this key last for `lifetime` from now.
-    pub fn extension(self, parent: &str, key: &str, lifetime: Duration) -> v1::UpdateItemRequest {
-        v1::UpdateItemRequest {
-            name: [
-                parent,
-                "/accounts/-/collections/",
-                self.collection(),
-                "/items/",
-                key,
-            ]
-            .concat(),
-            ttl: lifetime.try_into().ok(),
+    /// Whether these sessions can slide. A cluster of 0.6.0 lacks this method, too.
+    pub(super) async fn can_slide(
+        self,
+        client: &Client,
+        parent: &str,
+        options: &CallOptions,
+    ) -> Result<bool, ClientError> {
+        let request = v1::GetCollectionRequest {
+            parent: parent.to_owned(),
+            collection: self.collection().to_owned(),
+            consistency: None,
+        };
+        match client.get_collection(request, options).await {
+            Err(error) if error.code == Code::Unimplemented => Ok(false),
+            found => Ok(found?.collection.is_some_and(|rules| rules.sessions())),
+        }
+    }
+
+    /// The slide after a check that has just found this session.
+    pub fn slide(self, parent: &str, session: Extension<'_>) -> v1::SlideSessionRequest {
+        v1::SlideSessionRequest {
+            name: self.name(parent, session.account, session.key),
+            etag: session.version.to_string(),
+            check_time: Some(SystemTime::now().into()),
             ..Default::default()
         }
+    }
+
+    /// The extension of a session that cannot slide.
+    pub(super) fn update(self, parent: &str, session: Extension<'_>) -> v1::UpdateItemRequest {
+        v1::UpdateItemRequest {
+            name: self.name(parent, "-", session.key),
+            ttl: session.lifetime.try_into().ok(),
+            ..Default::default()
+        }
+    }
+
+    fn name(self, parent: &str, account: &str, key: &str) -> String {
+        [
+            parent,
+            "/accounts/",
+            account,
+            "/collections/",
+            self.collection(),
+            "/items/",
+            key,
+        ]
+        .concat()
     }
 }
 

@@ -35,7 +35,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_bench::{Change, Class, Existing, Failure, Found, Login, Record, Session, Store, Updated};
+use holdfast_bench::{
+    Change, Class, Existing, Extension, Failure, Found, LoggedIn, Login, Record, Session, Store, Updated,
+};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{AcquireError, OnceCell, Semaphore, SemaphorePermit};
 use tokio_postgres::error::SqlState;
@@ -472,16 +474,17 @@ impl Session for PostgresSession {
         Ok(self.read_login(email, true).await?.map(|row| row.get(0)))
     }
 
-    async fn login(&mut self, login: Login) -> Result<Option<String>, Failure> {
-        self.whole_login(login).await
+    async fn login(&mut self, login: Login) -> Result<Option<LoggedIn>, Failure> {
+        let account = self.whole_login(login).await?;
+        Ok(account.map(|account| LoggedIn { account, version: 0 }))
     }
 
     async fn check_session(&mut self, key: &str) -> Result<Option<String>, Failure> {
         self.check(key).await
     }
 
-    async fn extend_session(&mut self, key: &str, lifetime: Duration) -> Result<bool, Failure> {
-        self.extend(key, lifetime).await
+    async fn extend_session(&mut self, extension: Extension<'_>) -> Result<bool, Failure> {
+        self.extend(extension.key, extension.lifetime).await
     }
 
     async fn first_logins(&mut self, ids: Vec<String>) -> Result<(), Failure> {

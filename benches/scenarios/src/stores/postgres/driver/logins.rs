@@ -1,7 +1,7 @@
 //! Logins and sessions in the equivalent schema, with the table of `settings/schema_sessions.sql`.
 //!
-//! Each call is one statement. Gathered reads are pipelined on the shared connections, and gathered
-//! writes share a statement and a commit ([`super::lanes`]).
+//! Each call is one statement. Gathered reads are pipelined on the shared connections. Gathered
+//! checks and writes share a statement and a commit ([`super::lanes`]).
 
 use std::time::Duration;
 
@@ -23,10 +23,8 @@ const CHECK: &str = "SELECT a.id, a.state, s.value, s.etag, s.expires FROM sessi
     WHERE s.key = $1 AND s.expires > now()";
 
 /// An [`Extension`] that shares its statement with no other, and so needs no arrays.
-const EXTEND: &str = "WITH done AS (UPDATE sessions s SET expires = now() + make_interval(secs => $2), etag = s.etag + 1 \
-    FROM accounts a WHERE s.key = $1 AND s.expires > now() \
-    AND a.id = s.account_id AND a.session_stamp = s.stamp RETURNING s.account_id, s.etag) \
-    INSERT INTO requests (request_id, account_id, version) SELECT $3::uuid, account_id, etag FROM done";
+const EXTEND: &str = "UPDATE sessions s SET expires = greatest(s.expires, now() + make_interval(secs => $2)) \
+    FROM accounts a WHERE s.key = $1 AND s.expires > now() AND a.id = s.account_id AND a.session_stamp = s.stamp";
 
 /// Columns of the login record.
 const PASSWORD_VERSION: usize = 3;
@@ -72,20 +70,37 @@ impl Write for Completion {
     }
 }
 
-/// Gives a session that has not ended a later end.
+/// Finds the session with this key.
+struct Check(String);
+
+impl Write for Check {
+    const STATEMENT: &str = "SELECT w.position, a.id, a.state, s.value, s.etag, s.expires \
+        FROM unnest($1::text[]) WITH ORDINALITY AS w (key, position) JOIN sessions s USING (key) \
+        JOIN accounts a ON a.id = s.account_id AND a.session_stamp = s.stamp WHERE s.expires > now()";
+
+    fn row(&self) -> &str {
+        &self.0
+    }
+
+    async fn run(client: &Client, statement: &Statement, checks: &[Self]) -> Result<Vec<Row>, Error> {
+        client
+            .query(statement, &[&column(checks, |check| &check.0)])
+            .await
+    }
+}
+
+/// Gives a session that has not ended a later end. Like a slide, it needs no record of its request.
 pub(super) struct Extension {
     key: String,
     seconds: f64,
 }
 
 impl Write for Extension {
-    const STATEMENT: &str = "WITH w AS (SELECT * FROM unnest($1::text[], $2::float8[], $3::uuid[]) WITH ORDINALITY \
-        AS w (key, seconds, request_id, position)), \
-        done AS (UPDATE sessions s SET expires = now() + make_interval(secs => w.seconds), etag = s.etag + 1 \
+    const STATEMENT: &str = "WITH w AS (SELECT * FROM unnest($1::text[], $2::float8[]) WITH ORDINALITY \
+        AS w (key, seconds, position)), \
+        done AS (UPDATE sessions s SET expires = greatest(s.expires, now() + make_interval(secs => w.seconds)) \
         FROM w, accounts a WHERE s.key = w.key AND s.expires > now() \
-        AND a.id = s.account_id AND a.session_stamp = s.stamp RETURNING s.key, s.account_id, s.etag), \
-        request AS (INSERT INTO requests (request_id, account_id, version) \
-        SELECT request_id, account_id, etag FROM w JOIN done USING (key)) \
+        AND a.id = s.account_id AND a.session_stamp = s.stamp RETURNING s.key) \
         SELECT position FROM w JOIN done USING (key)";
 
     fn row(&self) -> &str {
@@ -96,7 +111,6 @@ impl Write for Extension {
         let values: [&(dyn ToSql + Sync); _] = [
             &column(writes, |write| &write.key),
             &column(writes, |write| write.seconds),
-            &column(writes, |_| Uuid::now_v7()),
         ];
         client.query(statement, &values).await
     }
@@ -108,6 +122,7 @@ pub(super) struct Writers {
     lanes: usize,
     completions: OnceCell<Lanes<Completion>>,
     extensions: OnceCell<Lanes<Extension>>,
+    checks: OnceCell<Lanes<Check>>,
 }
 
 impl Writers {
@@ -117,10 +132,11 @@ impl Writers {
             lanes,
             completions: OnceCell::new(),
             extensions: OnceCell::new(),
+            checks: OnceCell::new(),
         }
     }
 
-    async fn write<W: Write>(&self, lanes: &OnceCell<Lanes<W>>, write: W) -> Result<bool, Failure> {
+    async fn write<W: Write>(&self, lanes: &OnceCell<Lanes<W>>, write: W) -> Result<Option<Row>, Failure> {
         let connect = async || {
             let connections = (0..self.lanes).map(|_| open(&self.primary));
             Lanes::new(futures::future::try_join_all(connections).await?).await
@@ -160,7 +176,9 @@ impl PostgresSession {
             login,
         };
         let is_done = match &self.writers {
-            Some(writers) if write.login.is_gathered => writers.write(&writers.completions, write).await?,
+            Some(writers) if write.login.is_gathered => {
+                writers.write(&writers.completions, write).await?.is_some()
+            }
             _ => self.complete_alone(write).await?,
         };
         match is_done {
@@ -185,6 +203,10 @@ impl PostgresSession {
     }
 
     pub(super) async fn check(&self, key: &str) -> Result<Option<String>, Failure> {
+        if let Some(writers) = &self.writers {
+            let row = writers.write(&writers.checks, Check(key.to_owned())).await?;
+            return Ok(row.map(|row| row.get(1)));
+        }
         let client = &self.shared.client;
         let row = async {
             let statement = self
@@ -203,7 +225,7 @@ impl PostgresSession {
             seconds: lifetime.as_secs_f64(),
         };
         match &self.writers {
-            Some(writers) => writers.write(&writers.extensions, write).await,
+            Some(writers) => Ok(writers.write(&writers.extensions, write).await?.is_some()),
             None => self.extend_alone(write).await,
         }
     }
@@ -216,9 +238,7 @@ impl PostgresSession {
                 .extend
                 .get_or_try_init(|| client.prepare(EXTEND))
                 .await?;
-            client
-                .execute(statement, &[&write.key, &write.seconds, &Uuid::now_v7()])
-                .await
+            client.execute(statement, &[&write.key, &write.seconds]).await
         };
         Ok(rows.await.map_err(|error| failure(&error))? > 0)
     }
