@@ -228,16 +228,39 @@ class LoginService(BaseHTTPRequestHandler):
             found = call(rpc, parent=REALM, readMask=ACTIONS_MASK, **old)
             if not has_actions(found):
                 account = f"{REALM}/accounts/{found['accountId']}"
-                # The new session needs no stamp, because the same change takes a live one.
-                writes = [old | {"take": True}, session(token) | {"json": "{}"}]
-                change("ItemService/Transact", name=account, writes=writes)
+                name = found["item"]["name"]
+                change("ItemService/RotateSession", name=name, newKey=key(token))
                 return {"account": account, "refresh_token": token}
         raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
-    def post_log_out(self, account: str) -> Json:
-        """Ends all sessions of an account."""
-        change("LifecycleService/EndSessions", name=account)
+    def post_log_out(self, account: str, keep: str = "") -> Json:
+        """Ends all sessions of an account, but that of the refresh token in `keep`."""
+        kept = {"keptSession": session(keep)} if keep else {}
+        change("LifecycleService/EndSessions", name=account, **kept)
         return {}
+
+    def post_devices(self, account: str) -> Json:
+        """Lists the sessions of an account. Their collection's limit fits on one page."""
+        parent = f"{account}/collections/refresh_tokens"
+        items = call("ItemService/ListItems", parent=parent, pageSize=1000).get(
+            "items", []
+        )
+        return {
+            "devices": [
+                {
+                    "id": one["session"]["id"],
+                    "start_time": one["session"]["startTime"],
+                    "last_use_time": one["updateTime"],
+                }
+                for one in items
+            ]
+        }
+
+    def post_end_device(self, account: str, id: str) -> Json:
+        """Ends one session, whichever refresh token it has by now."""
+        parent = f"{account}/collections/refresh_tokens"
+        answer = change("ItemService/EndSession", parent=parent, sessionId=id)
+        return {"ended": answer.get("ended", False)}
 
     def post_challenge(self, account: str = "") -> Json:
         """Returns a challenge: to add a passkey to `account`, or without one to log in."""

@@ -14,6 +14,7 @@ import unittest
 import uuid
 from base64 import b32encode, b64decode, b64encode
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -276,6 +277,19 @@ class Sessions(unittest.TestCase):
                 with refused:
                     self.assertEqual(refused.code, 403)
             post("refresh", FAILED, refresh_token=token)
+
+    def test_devices_are_listed_and_ended(self) -> None:
+        second, third = (post("log_in", email=self.email, password=RIGHT) for _ in "ab")
+        devices = post("devices", account=self.account)["devices"]
+        oldest = min(devices, key=lambda one: datetime.fromisoformat(one["start_time"]))
+        token = post("refresh", refresh_token=self.token)["refresh_token"]
+        for ended in (True, False):
+            answer = post("end_device", account=self.account, id=oldest["id"])
+            self.assertEqual(answer, {"ended": ended})
+        post("refresh", FAILED, refresh_token=token)
+        post("log_out", account=self.account, keep=second["refresh_token"])
+        post("refresh", FAILED, refresh_token=third["refresh_token"])
+        post("refresh", refresh_token=second["refresh_token"])
 
     def test_a_suspended_account_gets_no_new_token(self) -> None:
         change("LifecycleService/AddRestriction", name=self.account, code="fraud")

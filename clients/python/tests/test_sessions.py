@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import re
+import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
@@ -190,3 +191,39 @@ def test_a_rehash_ends_nothing(holdfast: Client) -> None:
     token = log_in(holdfast)
     holdfast.credentials.rehash(replace(read(holdfast), session_stamp=""), NEW)
     assert web.check(token) is None
+
+
+def test_devices_are_listed_rotated_and_ended(holdfast: Client) -> None:
+    web = holdfast.sessions("web")
+    first, second, third = (log_in(holdfast) for _ in range(3))
+    other = log_in(holdfast, "app")
+    ids = [one.id for one in web.list("ada")]
+    rotated = web.rotate(first, value={"mfa": True})
+    session = web.check(rotated)
+    assert session and (session.id, session.item.value) == (ids[0], {"mfa": True})
+    assert web.check(first) is None and web.rotate(first) is None
+    assert [one.id for one in web.list("ada")] == ids
+    assert web.end_by_id("ada", ids[0]) and web.check(rotated) is None
+    assert not any(web.end_by_id("ada", id) for id in (ids[0], "", "\ud800"))
+    assert not web.end_others(first) and web.check(third)
+    assert web.end_others(second)
+    assert [one.id for one in web.list("ada")] == [ids[1]]
+    assert holdfast.sessions("app").check(other) is None
+    for malformed in (5, ["a"], {}, b"\xff"):
+        assert web.check(malformed, slide=True) is None
+
+
+def test_a_sliding_check_seldom_writes(holdfast: Client, holdfast_config: Config) -> None:
+    attempts: list[Attempt] = []
+    with Client(replace(holdfast_config, on_attempt=attempts.append)) as client:
+        web = client.sessions("web")
+        assert web.check(log_in(holdfast), slide=True)
+        begun = holdfast.sessions("web").begin(
+            read(holdfast), "google", 1, ttl=timedelta(seconds=20)
+        )
+        time.sleep(2.2)
+        session = web.check(begun.token, slide=True)
+    assert session and session.item.expire_time and begun.login.session_expire_time
+    assert session.item.expire_time - begun.login.session_expire_time >= timedelta(seconds=2)
+    methods = [one.method.rpartition("/")[2] for one in attempts]
+    assert methods == ["LookupItem", "LookupItem", "SlideSession"]

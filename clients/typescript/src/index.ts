@@ -48,6 +48,7 @@ export type {
   BeginOptions,
   BegunSession,
   CheckedSession,
+  ListedSession,
   CheckOptions,
   Sessions,
 } from "./sessions.js";

@@ -56,6 +56,8 @@ const HIDDEN_IN_JSON = new Set(
     "KeptSession",
     "LoginSession",
     "LookupItemResponse",
+    "RotateSessionRequest",
+    "SlideSessionRequest",
     "UpdateItemRequest",
   ].map((name) => `holdfast.v1.${name}`),
 );

@@ -1,11 +1,13 @@
 // Sessions that the store ends. The library makes each token, and sends only its hash.
 
 import { createHash, randomBytes } from "node:crypto";
+import { types } from "node:util";
 import { create } from "@bufbuild/protobuf";
+import { type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { absent, Failure, refusal } from "./errors.js";
+import { absent, Failure, HoldfastError, refusal } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { ANY_ACCOUNT } from "./items.js";
 import {
@@ -16,16 +18,39 @@ import {
   maskOf,
   type Proof,
 } from "./logins.js";
+import { warn } from "./observe.js";
 import { hideInJson, Secret } from "./secrets.js";
-import { type Account, accountOf, type Item, itemOf, optionsOf } from "./values.js";
+import {
+  type Account,
+  accountOf,
+  contentOf,
+  type Item,
+  itemOf,
+  optionsOf,
+  ttlOf,
+} from "./values.js";
 
 const TOKEN_BYTES = 32;
+/** How long a check waits for its slide. */
+const SLIDE_TIMEOUT_MS = 1_000;
+/** Until the upgrade to 0.7.0 is final, a session in use is extended this often in its lifetime. */
+const EXTENSIONS = 10;
+const NOT_FINAL = "the upgrade to 0.7.0 is not final";
 
 /** Any text, or nothing for a missing cookie. */
 type Token = Secret | string | null | undefined;
 
 export type BeginOptions = Omit<CompleteLoginOptions, "sessionStamp" | "expireTime">;
-export type CheckOptions = Omit<LoginOptions, "only" | "consistency" | "stalenessMs" | "atLeast">;
+export type CheckOptions = Omit<
+  LoginOptions,
+  "only" | "consistency" | "stalenessMs" | "atLeast"
+> & {
+  /**
+   * Restarts the idle timeout. The check writes only if a tenth of that timeout has passed. It
+   * waits at most a second for the write, and only warns of its failure.
+   */
+  slide?: boolean;
+};
 
 export interface BegunSession {
   /** Give its `text()` to the person, as in a cookie. The store cannot tell it again. */
@@ -42,6 +67,19 @@ export interface CheckedSession {
   readonly item: Item;
   /** Nothing unless `withAccount` has asked for it. */
   readonly account: Account | undefined;
+  /** As in `ListedSession`. Nothing until the upgrade to 0.7.0 is final. */
+  readonly id?: string;
+}
+
+/** One of a person's devices. Nothing in it lets anyone in. */
+export interface ListedSession {
+  /** Stays the same when the session gets a new token. */
+  readonly id: string;
+  readonly startTime: Date;
+  /** Its last slide or other write. */
+  readonly lastUseTime: Date;
+  readonly expireTime: Date;
+  readonly value: unknown;
 }
 
 /** The sessions of one collection. */
@@ -73,7 +111,7 @@ export class Sessions {
       const details = { reason: "UPGRADE_UNFINISHED", neverSent: true };
       throw refusal(new Failure("FAILED_PRECONDITION", why, details));
     }
-    const token = new Secret(randomBytes(TOKEN_BYTES).toString("base64url"));
+    const token = newToken();
     const key = keyOfToken(token);
     const login = await this.#client.logins.complete(
       accountId,
@@ -91,7 +129,7 @@ export class Sessions {
 
   /** The session, if it is valid. */
   async check(token: Token, given: CheckOptions = {}): Promise<CheckedSession | undefined> {
-    const { withAccount, ...options }: LoginOptions = given;
+    const { withAccount, slide, ...options }: LoginOptions & CheckOptions = given;
     check(
       !options.consistency && !options.atLeast && options.stalenessMs === undefined,
       "a check is always linearizable: a stale read can find an ended session",
@@ -110,12 +148,107 @@ export class Sessions {
       const why = `the collection ${this.#collection} is not declared with --sessions`;
       throw refusal(new Failure("FAILED_PRECONDITION", why));
     }
+    if (slide) await this.#slide(found.item, found.checkTime).catch(warnOfSlide);
     return {
+      id: found.item.session?.id,
       accountId: found.accountId,
       accountState: found.accountState,
       item: hideInJson(itemOf(found.item)),
       account: found.account && accountOf(found.account),
     };
+  }
+
+  /** Slides a session if that is due, and updates its item. */
+  async #slide(item: v1.Item, checkTime: Timestamp | undefined): Promise<void> {
+    const [client, { name, etag }, { method }] = [this.#client, item, v1.ItemService];
+    const timeoutMs = Math.min(client.config.timeoutMs ?? SLIDE_TIMEOUT_MS, SLIDE_TIMEOUT_MS);
+    if (item.session) {
+      if (msOf(checkTime) < msOf(item.session.slideTime)) return;
+      const slid = await client.call(method.slideSession, { name, etag, checkTime }, { timeoutMs });
+      item.expireTime = slid.expireTime;
+      return;
+    }
+    // The upgrade to 0.7.0 is not final.
+    const ttlMs = msOf(item.expireTime) - msOf(item.updateTime);
+    if (Date.now() < msOf(item.updateTime) + ttlMs / EXTENSIONS) return;
+    const request = { name, etag, ttl: ttlOf(ttlMs) };
+    const updated = await client.call(method.updateItem, request, { timeoutMs });
+    [item.etag, item.expireTime] = [updated.etag, updated.expireTime];
+  }
+
+  /**
+   * Gives the session a new token, and perhaps a new value. Returns nothing if it has ended.
+   *
+   * The old token is then invalid. After an unknown outcome, the person may have to log in again.
+   */
+  async rotate(
+    token: Token,
+    { value, ...options }: Options & { value?: unknown } = {},
+  ): Promise<Secret | undefined> {
+    const next = newToken();
+    const request = {
+      name: this.#client.name(ANY_ACCOUNT, this.#collection, keyOfToken(token)),
+      newKey: keyOfToken(next),
+      value: value === undefined ? undefined : contentOf(value),
+    };
+    const { rotateSession } = v1.ItemService.method;
+    return (await this.#client.call(rotateSession, request, options).catch(absent)) && next;
+  }
+
+  /** The sessions of an account, oldest first. */
+  async list(accountId: string, options: Options = {}): Promise<ListedSession[]> {
+    check(accountId !== ANY_ACCOUNT, "`-` is no account");
+    const request = { parent: this.#client.name(accountId, this.#collection), pageSize: 1_000 };
+    const all: ListedSession[] = [];
+    for await (const page of this.#client.pages(
+      v1.ItemService.method.listItems,
+      request,
+      options,
+    )) {
+      all.push(...page.items.map((item) => this.#listed(item)));
+    }
+    return all.sort((one, other) => one.startTime.getTime() - other.startTime.getTime());
+  }
+
+  #listed(item: v1.Item): ListedSession {
+    if (!item.session) {
+      const why = `the collection ${this.#collection} is not declared with --sessions, or ${NOT_FINAL}`;
+      throw refusal(new Failure("FAILED_PRECONDITION", why));
+    }
+    return {
+      id: item.session.id,
+      startTime: new Date(msOf(item.session.startTime)),
+      lastUseTime: new Date(msOf(item.updateTime)),
+      expireTime: new Date(msOf(item.expireTime)),
+      value: itemOf(item).value,
+    };
+  }
+
+  /** Ends the account's session with this ID, whichever token it has. False: there is none. */
+  async endById(accountId: string, id: string, options: Options = {}): Promise<boolean> {
+    const parent = this.#client.name(accountId, this.#collection);
+    const request = { parent, sessionId: typeof id === "string" ? id : "" };
+    return (await this.#client.call(v1.ItemService.method.endSession, request, options)).ended;
+  }
+
+  /**
+   * Ends all other sessions of the token's account, also those in other collections. False: the
+   * token has no session, and nothing has ended.
+   */
+  async endOthers(token: Token, options: Options = {}): Promise<boolean> {
+    const session = await this.check(token, {
+      timeoutMs: options.timeoutMs,
+      signal: options.signal,
+    });
+    if (!session) return false;
+    if (!session.id) {
+      // A node of 0.6.0 would end this session, too.
+      const details = { reason: "UPGRADE_UNFINISHED", neverSent: true };
+      throw refusal(new Failure("FAILED_PRECONDITION", NOT_FINAL, details));
+    }
+    const request = { name: this.#client.name(session.accountId), keptSession: this.kept(token) };
+    await this.#client.call(v1.LifecycleService.method.endSessions, request, options);
+    return true;
   }
 
   /** Lets the session expire `ttlMs` from now, perhaps with a new value. False: it has ended. */
@@ -150,9 +283,26 @@ export class Sessions {
   }
 }
 
+function newToken(): Secret {
+  return new Secret(randomBytes(TOKEN_BYTES).toString("base64url"));
+}
+
+function msOf(time: Timestamp | undefined): number {
+  return time ? timestampMs(time) : 0;
+}
+
+function warnOfSlide(error: unknown): void {
+  // Another request has changed or ended the session since the check.
+  const isLate =
+    error instanceof HoldfastError && ["ETAG_MISMATCH", "ITEM_NOT_FOUND"].includes(error.reason);
+  if (!isLate) warn(`a session could not slide; its next check tries again: ${error}`);
+}
+
 /** All libraries derive the same key, so a token works in every language. */
 function keyOfToken(token: Token): string {
+  // A parser of cookies or queries gives whatever a stranger has sent, such as an array.
+  const isToken = token instanceof Secret || typeof token === "string" || types.isUint8Array(token);
   return createHash("sha256")
-    .update(new Secret(token ?? "").bytes())
+    .update(new Secret(isToken ? token : "").bytes())
     .digest("hex");
 }

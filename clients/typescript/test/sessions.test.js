@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { format, inspect } from "node:util";
 import { Client, Factor, Proof, v1 } from "holdfast-client";
 import { testClient } from "holdfast-client/testing";
@@ -185,4 +186,48 @@ test("a rehash ends nothing", async (t) => {
   const later = await logIn();
   await credentials.rehash({ ...(await read()), sessionStamp: "" }, NEW);
   assert.equal(await web.check(later), undefined);
+});
+
+test("devices are listed, rotated and ended", async (t) => {
+  const { web, app, logIn } = await start(t);
+  const [first, second, third, other] = [
+    await logIn(),
+    await logIn(),
+    await logIn(),
+    await logIn(app),
+  ];
+  const listed = async () => (await web.list("ada")).map((one) => one.id);
+  const ids = await listed();
+  const rotated = await web.rotate(first, { value: { mfa: true } });
+  const session = await web.check(rotated);
+  assert.deepEqual([session?.id, session?.item.value], [ids[0], { mfa: true }]);
+  assert.equal(await web.rotate(first), undefined);
+  assert.deepEqual(await listed(), ids);
+  for (const ended of [true, false]) assert.equal(await web.endById("ada", ids[0] ?? ""), ended);
+  assert.equal(await web.endOthers(rotated), false);
+  assert.ok(await web.check(third));
+  assert.equal(await web.endOthers(second), true);
+  assert.deepEqual(await listed(), [ids[1]]);
+  assert.equal(await app.check(other), undefined);
+  for (const malformed of [5, ["a"], {}, true]) {
+    // @ts-expect-error A parser of cookies can give any type.
+    assert.equal(await web.check(malformed, { slide: true }), undefined);
+  }
+});
+
+test("a sliding check seldom writes", async (t) => {
+  const { client, web, read, logIn } = await start(t);
+  /** @type {string[]} */
+  const methods = [];
+  const counted = new Client({ ...client.config, onAttempt: (one) => methods.push(one.method) });
+  t.after(() => counted.close());
+  assert.ok(await counted.sessions("web").check(await logIn(), { slide: true }));
+  const { token, login } = await web.begin(await read(), "google", 1, { ttlMs: 20_000 });
+  await sleep(2_200);
+  const session = await counted.sessions("web").check(token, { slide: true });
+  assert.ok(Number(session?.item.expireTime) - Number(login.sessionExpireTime) >= 2_000);
+  assert.deepEqual(
+    methods.map((one) => one.split("/").at(-1)),
+    ["LookupItem", "LookupItem", "SlideSession"],
+  );
 });

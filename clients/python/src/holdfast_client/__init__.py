@@ -30,7 +30,7 @@ from ._json import JsonText
 from ._logins import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof
 from ._observe import Attempt
 from ._secrets import Secret
-from ._sessions import AsyncSessions, BegunSession, CheckedSession
+from ._sessions import AsyncSessions, BegunSession, CheckedSession, ListedSession
 from ._transaction import NEW_ACCOUNT, AsyncTransaction, TransactionResult
 from ._values import Account, Item, OwnedItem, Value
 
@@ -60,6 +60,7 @@ __all__ = [
     "Item",
     "JsonText",
     "LastLogins",
+    "ListedSession",
     "LoginOutcome",
     "LoginRecord",
     "NotFoundError",

@@ -169,7 +169,11 @@ class Sessions(_Blocking):
     begin = _blocking(AsyncSessions.begin)
     check = _blocking(AsyncSessions.check)
     extend = _blocking(AsyncSessions.extend)
+    rotate = _blocking(AsyncSessions.rotate)
+    list = _blocking(AsyncSessions.list)
     end = _blocking(AsyncSessions.end)
+    end_by_id = _blocking(AsyncSessions.end_by_id)
+    end_others = _blocking(AsyncSessions.end_others)
     end_everywhere = _blocking(AsyncSessions.end_everywhere)
 
     def kept(self, token: Secret | str | None) -> v1.KeptSession:

@@ -3,26 +3,32 @@
 import hashlib
 import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass
-from datetime import timedelta
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Unpack
 
 from grpc import StatusCode as Code
 
 from . import v1
 from ._calls import Options
-from ._errors import Failure, refusal
+from ._errors import Failure, HoldfastError, refusal
 from ._factors import Password, StoredCredential
 from ._items import ANY_ACCOUNT
 from ._logins import CompletedLogin, LoginRecord, Proof, paths_of
+from ._observe import log
 from ._secrets import Secret
 from ._typed import Typed, found
-from ._values import Account, Item
+from ._values import Account, Item, content_of
 
 if TYPE_CHECKING:
     from ._async import AsyncClient
 
 _TOKEN_BYTES = 32
+# How long a check waits for its slide.
+_SLIDE_TIMEOUT_S = 1.0
+# Until the upgrade to 0.7.0 is final, a session in use is extended this often in its lifetime.
+_EXTENSIONS = 10
+_NOT_FINAL = "the upgrade to 0.7.0 is not final"
 # None is a value: JSON's null.
 _UNCHANGED: Any = object()
 
@@ -45,6 +51,21 @@ class CheckedSession:
     """Has the session's value and expiry."""
     account: Account | None
     """None unless `with_account` has asked for it."""
+    id: str = ""
+    """As in `ListedSession`. Empty until the upgrade to 0.7.0 is final."""
+
+
+@dataclass(frozen=True)
+class ListedSession:
+    """One of a person's devices. Nothing in it lets anyone in."""
+
+    id: str
+    """Stays the same when the session gets a new token."""
+    start_time: datetime
+    last_use_time: datetime
+    """Its last slide or other write."""
+    expire_time: datetime
+    value: Any = field(repr=False)
 
 
 class AsyncSessions(Typed):
@@ -93,9 +114,14 @@ class AsyncSessions(Typed):
         token: Secret | str | None,
         *,
         with_account: bool | Sequence[str] = False,
+        slide: bool = False,
         **options: Unpack[Options],
     ) -> CheckedSession | None:
-        """The session, if it is valid. `with_account` also reads the account, or these fields."""
+        """The session, if it is valid. `with_account` also reads the account, or these fields.
+
+        With `slide`, the check restarts the idle timeout. It writes only if a tenth of that timeout
+        has passed. It waits at most a second for the write, and only logs its failure.
+        """
         if options.keys() & {"consistency", "staleness", "at_least"}:
             raise TypeError(
                 "a check is always linearizable: a stale read can find an ended session"
@@ -113,8 +139,94 @@ class AsyncSessions(Typed):
             why = f"the collection {self._collection} is not declared with --sessions"
             raise refusal(Failure(Code.FAILED_PRECONDITION, why))
         account = Account.of(response.account) if response.HasField("account") else None
-        item = Item.of(response.item)
-        return CheckedSession(response.account_id, response.account_state, item, account)
+        if slide:
+            try:
+                await self._slide(response)
+            except HoldfastError as error:
+                # Otherwise another request has changed or ended the session since the check.
+                if error.reason not in ("ETAG_MISMATCH", "ITEM_NOT_FOUND"):
+                    log.warning("a session could not slide; its next check tries again: %s", error)
+        item, id = Item.of(response.item), response.item.session.id
+        return CheckedSession(response.account_id, response.account_state, item, account, id)
+
+    async def _slide(self, checked: v1.LookupItemResponse) -> None:
+        """Slides a session if that is due, and updates its item in `checked`."""
+        item, client = checked.item, self._client
+        timeout = min(client.config.timeout or _SLIDE_TIMEOUT_S, _SLIDE_TIMEOUT_S)
+        if item.HasField("session"):
+            if checked.check_time.ToNanoseconds() >= item.session.slide_time.ToNanoseconds():
+                slide = v1.SlideSessionRequest(
+                    name=item.name, etag=item.etag, check_time=checked.check_time
+                )
+                item.expire_time.CopyFrom((await client.call(slide, timeout=timeout)).expire_time)
+            return
+        # The upgrade to 0.7.0 is not final.
+        written = item.update_time.ToDatetime(UTC)
+        ttl = item.expire_time.ToDatetime(UTC) - written
+        if datetime.now(UTC) >= written + ttl / _EXTENSIONS:
+            update = v1.UpdateItemRequest(name=item.name, etag=item.etag, ttl=ttl)
+            updated = await client.call(update, timeout=timeout)
+            item.etag = updated.etag
+            item.expire_time.CopyFrom(updated.expire_time)
+
+    async def rotate(
+        self, token: Secret | str | None, *, value: Any = _UNCHANGED, **options: Unpack[Options]
+    ) -> Secret | None:
+        """Gives the session a new token, and perhaps a new value. None: the session has ended.
+
+        The old token is then invalid. After an unknown outcome, the person may have to log in again.
+        """
+        new = Secret(secrets.token_urlsafe(_TOKEN_BYTES))
+        request = v1.RotateSessionRequest(
+            name=self._client.name(ANY_ACCOUNT, self._collection, _key_of(token)),
+            new_key=_key_of(new),
+            **({} if value is _UNCHANGED else content_of(value)),
+        )
+        return None if await found(self._client.call(request, **options)) is None else new
+
+    async def list(self, account_id: str, **options: Unpack[Options]) -> Sequence[ListedSession]:
+        """The sessions of an account, oldest first."""
+        if account_id == ANY_ACCOUNT:
+            raise refusal(Failure(Code.INVALID_ARGUMENT, "`-` is no account", never_sent=True))
+        parent = self._client.name(account_id, self._collection)
+        pages = self._client.pages(v1.ListItemsRequest(parent=parent, page_size=1000), **options)
+        listed = [self._listed(item) async for page in pages for item in page.items]
+        return sorted(listed, key=lambda one: one.start_time)
+
+    def _listed(self, item: v1.Item) -> ListedSession:
+        if not item.HasField("session"):
+            why = f"the collection {self._collection} is not declared with --sessions, "
+            raise refusal(Failure(Code.FAILED_PRECONDITION, why + f"or {_NOT_FINAL}"))
+        return ListedSession(
+            item.session.id,
+            item.session.start_time.ToDatetime(UTC),
+            item.update_time.ToDatetime(UTC),
+            item.expire_time.ToDatetime(UTC),
+            Item.of(item).value,
+        )
+
+    async def end_by_id(self, account_id: str, session_id: str, **options: Unpack[Options]) -> bool:
+        """Ends the account's session with this ID, whichever token it has. False: there is none."""
+        parent = self._client.name(account_id, self._collection)
+        request = v1.EndSessionRequest(parent=parent, session_id=_text_of(session_id))
+        return (await self._client.call(request, **options)).ended
+
+    async def end_others(self, token: Secret | str | None, **options: Unpack[Options]) -> bool:
+        """Ends all other sessions of the token's account, also those in other collections.
+
+        False: the token has no session, and nothing has ended.
+        """
+        session = await self.check(token)
+        if not session:
+            return False
+        if not session.id:
+            # A node of 0.6.0 would end this session, too.
+            code, reason = Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED"
+            raise refusal(Failure(code, _NOT_FINAL, reason, never_sent=True))
+        name = self._client.name(session.account_id)
+        request = v1.EndSessionsRequest(name=name, kept_session=self.kept(token))
+        await self._client.call(request, **options)
+        return True
 
     async def extend(
         self,
@@ -144,8 +256,12 @@ class AsyncSessions(Typed):
         return v1.KeptSession(collection=self._collection, key=_key_of(token))
 
 
+def _text_of(typed: object) -> str:
+    """A stranger's text may have half a surrogate pair, and parsed JSON may be of any type."""
+    return typed.encode(errors="replace").decode() if isinstance(typed, str) else ""
+
+
 def _key_of(token: Secret | str | None) -> str:
     """All libraries derive the same key, so a token works in every language."""
-    # A stranger's cookie may have half a surrogate pair.
-    given = token.encode(errors="replace") if isinstance(token, str) else token
-    return hashlib.sha256(Secret(given or b"").bytes()).hexdigest()
+    given = token if isinstance(token, Secret | bytes) else _text_of(token)
+    return hashlib.sha256(Secret(given).bytes()).hexdigest()

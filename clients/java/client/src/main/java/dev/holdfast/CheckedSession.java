@@ -12,6 +12,11 @@ import dev.holdfast.v1.AccountState;
  */
 public record CheckedSession(
     String accountId, AccountState accountState, Item item, Account account) {
+  /** As {@link ListedSession#id}. Empty until the upgrade to 0.7.0 is final. */
+  public String id() {
+    return item.message.getSession().getId();
+  }
+
   /** Leaves out the account, which is personal data. */
   @Override
   public String toString() {

@@ -262,7 +262,7 @@ public final class Holdfast implements AutoCloseable {
   }
 
   /** The view for work whose later calls begin on other threads. */
-  private Holdfast inThisTrace() {
+  Holdfast inThisTrace() {
     return with(options.withTrace(connection.hooks.trace()));
   }
 

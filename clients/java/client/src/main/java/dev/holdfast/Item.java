@@ -14,7 +14,7 @@ public final class Item {
   /** A name is {@code realms/R/accounts/A/collections/C/items/KEY}, and a key may have slashes. */
   private static final int PARTS_OF_NAME = 8;
 
-  private final dev.holdfast.v1.Item message;
+  final dev.holdfast.v1.Item message;
 
   Item(dev.holdfast.v1.Item message) {
     this.message = message;

@@ -4,6 +4,7 @@ import com.google.protobuf.ByteString;
 import com.google.protobuf.Message;
 import dev.holdfast.v1.DeleteCollectionRequest;
 import dev.holdfast.v1.DeleteItemRequest;
+import dev.holdfast.v1.GetCollectionRequest;
 import dev.holdfast.v1.GetItemRequest;
 import dev.holdfast.v1.IncrementItemRequest;
 import dev.holdfast.v1.IncrementItemResponse;
@@ -56,11 +57,12 @@ public final class Items {
   /** Has only what is expected. Null without a condition. */
   private final ItemCondition condition;
 
-  /** Empty without one. */
-  private final String stamp;
+  /** Has only the session stamp, and whether it is for a login. */
+  private final ItemWrite stamp;
 
   Items(Holdfast holdfast, String collection) {
-    this(holdfast, collection, ItemWrite.getDefaultInstance(), null, "");
+    this(
+        holdfast, collection, ItemWrite.getDefaultInstance(), null, ItemWrite.getDefaultInstance());
   }
 
   private Items(
@@ -68,7 +70,7 @@ public final class Items {
       String collection,
       ItemWrite expiry,
       ItemCondition condition,
-      String stamp) {
+      ItemWrite stamp) {
     this.holdfast = holdfast;
     this.collection = collection;
     this.expiry = expiry;
@@ -112,7 +114,24 @@ public final class Items {
    * session needs it.
    */
   public Items withSessionStamp(String sessionStamp) {
-    return new Items(holdfast, collection, expiry, condition, sessionStamp);
+    var stamped = stamp.toBuilder().setSessionStamp(sessionStamp).build();
+    return new Items(holdfast, collection, expiry, condition, stamped);
+  }
+
+  /**
+   * The same collection, whose puts with a stamp count as logins. Only those evict a session, or
+   * are evicted. They fail with UPGRADE_UNFINISHED until the upgrade to 0.7.0 is final.
+   */
+  public Items asLogin() {
+    var login = stamp.toBuilder().setIsLogin(true).build();
+    return new Items(holdfast, collection, expiry, condition, login);
+  }
+
+  /** The rules of the collection. A node before 0.7.0 answers UNIMPLEMENTED. */
+  public dev.holdfast.v1.Collection rules() {
+    var request =
+        GetCollectionRequest.newBuilder().setParent(holdfast.realmName()).setCollection(collection);
+    return holdfast.call(ItemServiceGrpc.getGetCollectionMethod(), request.build()).getCollection();
   }
 
   /** The item. Empty if it or its account does not exist. */
@@ -295,7 +314,7 @@ public final class Items {
 
   /** Only a put may have the stamp. */
   ItemWrite.Builder newValue(String key) {
-    return value(key).setSessionStamp(stamp);
+    return value(key).mergeFrom(stamp);
   }
 
   /** A login's session with the expiry of this view. */
@@ -303,8 +322,8 @@ public final class Items {
     if (condition != null) {
       throw new IllegalStateException("the session of a login takes no condition");
     }
-    var session =
-        LoginSession.newBuilder().setCollection(collection).setKey(key).setSessionStamp(stamp);
+    var session = LoginSession.newBuilder().setCollection(collection).setKey(key);
+    session.setSessionStamp(stamp.getSessionStamp());
     if (expiry.hasTtl()) {
       session.setTtl(expiry.getTtl());
     } else if (expiry.hasExpireTime()) {
@@ -468,11 +487,11 @@ public final class Items {
     }
   }
 
-  private String parent(String accountId) {
+  String parent(String accountId) {
     return holdfast.accountName(accountId) + "/collections/" + collection;
   }
 
-  private String name(String accountId, String key) {
+  String name(String accountId, String key) {
     return parent(accountId) + "/items/" + Objects.requireNonNull(key, "a key must not be null");
   }
 }

@@ -28,6 +28,11 @@ record Pending<T>(CompletableFuture<T> result, Call read, Hooks hooks) {
     return map(found -> Optional.ofNullable(found).map(convert));
   }
 
+  /** Goes on with further calls. An interrupt or a cancellation still ends only the first. */
+  <U> Pending<U> then(Function<T, CompletableFuture<U>> next) {
+    return new Pending<>(result.thenCompose(next), read, hooks);
+  }
+
   Pending<Void> done() {
     return map(response -> null);
   }

@@ -2,6 +2,8 @@ package dev.holdfast;
 
 import com.google.protobuf.ByteString;
 import com.google.protobuf.FieldMask;
+import dev.holdfast.v1.EndSessionRequest;
+import dev.holdfast.v1.EndSessionResponse;
 import dev.holdfast.v1.EndSessionsRequest;
 import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.KeptSession;
@@ -9,6 +11,7 @@ import dev.holdfast.v1.LifecycleServiceGrpc;
 import dev.holdfast.v1.LookupItemRequest;
 import dev.holdfast.v1.LookupItemResponse;
 import dev.holdfast.v1.RecordLoginRequest;
+import dev.holdfast.v1.RotateSessionRequest;
 import dev.holdfast.v1.UpdateItemRequest;
 import io.grpc.Status.Code;
 import java.nio.charset.StandardCharsets;
@@ -17,7 +20,9 @@ import java.security.NoSuchAlgorithmException;
 import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.Base64;
+import java.util.Comparator;
 import java.util.HexFormat;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -33,14 +38,8 @@ public final class Sessions {
   private static final SecureRandom RANDOM = new SecureRandom();
 
   private static final Failure NO_STAMP =
-      new Failure(
-          Code.FAILED_PRECONDITION,
-          "UPGRADE_UNFINISHED",
-          "the login record has no session stamp: the upgrade to 0.6.0 is not final",
-          Map.of(),
-          Map.of(),
-          null,
-          true);
+      unfinished("the login record has no session stamp: the upgrade to 0.6.0 is not final");
+  private static final Failure NOT_FINAL = unfinished("the upgrade to 0.7.0 is not final");
 
   final Holdfast holdfast;
   private final Items items;
@@ -51,30 +50,42 @@ public final class Sessions {
   /** Null: no password has matched beside the proof. */
   private final StoredCredential<Factor.Password> password;
 
+  private final boolean slides;
+
   Sessions(Items items) {
-    this(items, null, null);
+    this(items, null, null, false);
   }
 
-  private Sessions(Items items, FieldMask mask, StoredCredential<Factor.Password> password) {
+  private Sessions(
+      Items items, FieldMask mask, StoredCredential<Factor.Password> password, boolean slides) {
     holdfast = items.holdfast;
     this.items = items;
     this.mask = mask;
     this.password = password;
+    this.slides = slides;
+  }
+
+  /**
+   * The same, whose checks restart the idle timeout. A check writes only if a tenth of that timeout
+   * has passed. It waits at most a second for the write, and only logs its failure.
+   */
+  public Sessions sliding() {
+    return new Sessions(items, mask, password, true);
   }
 
   /** The same, whose new sessions expire after this time instead of the collection's default. */
   public Sessions expiringAfter(Duration ttl) {
-    return new Sessions(items.expiringAfter(ttl), mask, password);
+    return new Sessions(items.expiringAfter(ttl), mask, password, slides);
   }
 
   /** The same, whose checks also read these fields of the account, or all if none is named. */
   public Sessions withAccount(String... fields) {
-    return new Sessions(items, Logins.mask(fields), password);
+    return new Sessions(items, Logins.mask(fields), password, slides);
   }
 
   /** The same for one login, in which this password has matched beside another factor. */
   public Sessions withPassword(StoredCredential<Factor.Password> matched) {
-    return new Sessions(items, mask, Objects.requireNonNull(matched));
+    return new Sessions(items, mask, Objects.requireNonNull(matched), slides);
   }
 
   /**
@@ -166,6 +177,78 @@ public final class Sessions {
     return extending(change(token, ttl).setData(ByteString.copyFrom(data))).handOver();
   }
 
+  /**
+   * Gives the session a new token. The old one is then invalid. Empty: the session has ended. After
+   * an unknown outcome, the person may have to log in again.
+   */
+  public Optional<Secret> rotate(String token) {
+    return rotating(token, RotateSessionRequest.newBuilder()).await();
+  }
+
+  /** As {@link #rotate(String)}, without blocking. */
+  public CompletableFuture<Optional<Secret>> rotateAsync(String token) {
+    return rotating(token, RotateSessionRequest.newBuilder()).handOver();
+  }
+
+  /** As {@link #rotate(String)}, with a new JSON text. */
+  public Optional<Secret> rotate(String token, String json) {
+    return rotating(token, RotateSessionRequest.newBuilder().setJson(json)).await();
+  }
+
+  /** As {@link #rotate(String, String)}, without blocking. */
+  public CompletableFuture<Optional<Secret>> rotateAsync(String token, String json) {
+    return rotating(token, RotateSessionRequest.newBuilder().setJson(json)).handOver();
+  }
+
+  /** As {@link #rotate(String)}, with new bytes. */
+  public Optional<Secret> rotate(String token, byte[] data) {
+    var request = RotateSessionRequest.newBuilder().setData(ByteString.copyFrom(data));
+    return rotating(token, request).await();
+  }
+
+  /** As {@link #rotate(String, byte[])}, without blocking. */
+  public CompletableFuture<Optional<Secret>> rotateAsync(String token, byte[] data) {
+    var request = RotateSessionRequest.newBuilder().setData(ByteString.copyFrom(data));
+    return rotating(token, request).handOver();
+  }
+
+  /** The sessions of an account, oldest first. */
+  public List<ListedSession> list(String accountId) {
+    if (accountId.equals(Items.ANY_ACCOUNT)) {
+      throw new IllegalArgumentException("`-` is no account");
+    }
+    return holdfast
+        .linearizable()
+        .items(items.collection)
+        .list(accountId, "")
+        .map(this::listed)
+        .sorted(Comparator.comparing(ListedSession::startTime))
+        .toList();
+  }
+
+  /** Ends the account's session with this ID, whichever token it has. False: there is none. */
+  public boolean endById(String accountId, String sessionId) {
+    return endingById(accountId, sessionId).await();
+  }
+
+  /** As {@link #endById}, without blocking. */
+  public CompletableFuture<Boolean> endByIdAsync(String accountId, String sessionId) {
+    return endingById(accountId, sessionId).handOver();
+  }
+
+  /**
+   * Ends all other sessions of the token's account, also those in other collections. False: the
+   * token has no session, and nothing has ended.
+   */
+  public boolean endOthers(String token) {
+    return endingOthers(token).await();
+  }
+
+  /** As {@link #endOthers}, without blocking. */
+  public CompletableFuture<Boolean> endOthersAsync(String token) {
+    return endingOthers(token).handOver();
+  }
+
   /** Ends the session, if it exists. */
   public void end(String token) {
     items.deleting(Items.ANY_ACCOUNT, keyOf(token)).await();
@@ -190,6 +273,17 @@ public final class Sessions {
     return KeptSession.newBuilder().setCollection(items.collection).setKey(keyOf(token)).build();
   }
 
+  private static Failure unfinished(String why) {
+    return new Failure(
+        Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED", why, Map.of(), Map.of(), null, true);
+  }
+
+  private static String newToken() {
+    byte[] random = new byte[TOKEN_BYTES];
+    RANDOM.nextBytes(random);
+    return Base64.getUrlEncoder().withoutPadding().encodeToString(random);
+  }
+
   private static RecordLoginRequest by(String method) {
     return RecordLoginRequest.newBuilder().setMethod(method).build();
   }
@@ -209,9 +303,7 @@ public final class Sessions {
     if (login.sessionStamp().isEmpty()) {
       return holdfast.pending(CompletableFuture.failedFuture(HoldfastException.of(NO_STAMP)));
     }
-    byte[] random = new byte[TOKEN_BYTES];
-    RANDOM.nextBytes(random);
-    String token = Base64.getUrlEncoder().withoutPadding().encodeToString(random);
+    String token = newToken();
     NewSession session =
         withValue.apply(items.withSessionStamp(login.sessionStamp()), keyOf(token));
     return holdfast
@@ -230,10 +322,70 @@ public final class Sessions {
     if (mask != null) {
       request.setReadMask(mask);
     }
+    Pending<LookupItemResponse> found =
+        holdfast.linearizable().start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true);
+    if (slides) {
+      Holdfast client = holdfast.inThisTrace();
+      found =
+          found.then(
+              one ->
+                  one == null
+                      ? CompletableFuture.completedFuture(null)
+                      : Slides.after(client, one));
+    }
+    return found.mapFound(this::checked);
+  }
+
+  private Pending<Optional<Secret>> rotating(String token, RotateSessionRequest.Builder request) {
+    String next = newToken();
+    request.setName(items.name(Items.ANY_ACCOUNT, keyOf(token))).setNewKey(keyOf(next));
     return holdfast
-        .linearizable()
-        .start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true)
-        .mapFound(this::checked);
+        .start(ItemServiceGrpc.getRotateSessionMethod(), request.build(), true)
+        .mapFound(rotated -> Secret.of(next));
+  }
+
+  private ListedSession listed(Item item) {
+    if (!item.message.hasSession()) {
+      String why =
+          "the collection %s is not declared with --sessions, or the upgrade to 0.7.0 is not final";
+      throw HoldfastException.of(
+          Failure.local(Code.FAILED_PRECONDITION, why.formatted(items.collection)));
+    }
+    var session = item.message.getSession();
+    return new ListedSession(
+        session.getId(),
+        Values.instant(session.getStartTime()),
+        item.updateTime(),
+        item.expireTime().orElseThrow(),
+        item);
+  }
+
+  private Pending<Boolean> endingById(String accountId, String sessionId) {
+    var request = EndSessionRequest.newBuilder().setParent(items.parent(accountId));
+    request.setSessionId(Objects.toString(sessionId, ""));
+    return holdfast
+        .start(ItemServiceGrpc.getEndSessionMethod(), request.build(), false)
+        .map(EndSessionResponse::getEnded);
+  }
+
+  private Pending<Boolean> endingOthers(String token) {
+    Holdfast client = holdfast.inThisTrace();
+    return new Sessions(items)
+        .checking(token)
+        .then(
+            session -> {
+              if (session.isEmpty()) {
+                return CompletableFuture.completedFuture(false);
+              }
+              if (session.get().id().isEmpty()) {
+                // A node of 0.6.0 would end this session, too.
+                throw HoldfastException.of(NOT_FINAL);
+              }
+              var request = EndSessionsRequest.newBuilder().setKeptSession(kept(token));
+              request.setName(client.accountName(session.get().accountId()));
+              var method = LifecycleServiceGrpc.getEndSessionsMethod();
+              return client.start(method, request.build(), false).map(ended -> true).result();
+            });
   }
 
   private CheckedSession checked(LookupItemResponse found) {

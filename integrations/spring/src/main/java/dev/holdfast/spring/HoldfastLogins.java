@@ -2,11 +2,14 @@ package dev.holdfast.spring;
 
 import dev.holdfast.Credentials;
 import dev.holdfast.Holdfast;
+import dev.holdfast.ListedSession;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
+import dev.holdfast.Sessions;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpSession;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -27,6 +30,8 @@ import org.springframework.security.web.authentication.SimpleUrlAuthenticationFa
 import org.springframework.security.web.authentication.SimpleUrlAuthenticationSuccessHandler;
 import org.springframework.security.web.authentication.WebAuthenticationDetails;
 import org.springframework.security.web.authentication.switchuser.SwitchUserFilter;
+import org.springframework.session.Session;
+import org.springframework.session.SessionRepository;
 import org.springframework.util.StringUtils;
 import org.springframework.util.function.SingletonSupplier;
 
@@ -139,19 +144,14 @@ public final class HoldfastLogins implements ApplicationContextAware {
    */
   public void changePassword(HttpServletRequest request, String oldPassword, String newPassword) {
     ChainFilter chain = ChainFilter.of(request);
-    if (!(request.getUserPrincipal() instanceof Authentication login
-        && login.getPrincipal() instanceof HoldfastUser user
-        && SessionLogins.originOf(login) == login)) {
-      throw new AccessDeniedException("a change of the password needs the person's own login");
-    }
+    HoldfastUser user = ownLogin(request, "a change of the password");
     if (!StringUtils.hasLength(oldPassword) || !StringUtils.hasLength(newPassword)) {
       throw new BadCredentialsException("A password is empty");
     }
     HttpSession session = request.getSession(false);
     Credentials credentials = holdfast.credentials();
     if (session != null) {
-      String collection = admissions.get().properties().session().collection();
-      credentials = credentials.keeping(holdfast.sessions(collection), session.getId());
+      credentials = credentials.keeping(sessions(), session.getId());
     }
     try {
       new PasswordProvider(admissions.get(), false)
@@ -167,8 +167,41 @@ public final class HoldfastLogins implements ApplicationContextAware {
 
   /** Ends all sessions and one-time tokens of an account, in all applications. */
   public void logOutEverywhere(String accountId) {
-    String collection = admissions.get().properties().session().collection();
-    CurrentRequest.get().run(() -> holdfast.sessions(collection).endEverywhere(accountId));
+    CurrentRequest.get().run(() -> sessions().endEverywhere(accountId));
+  }
+
+  /** The sessions of the person who is logged in, oldest first. */
+  public List<Device> devices(HttpServletRequest request) {
+    String account = ownLogin(request, "a list of devices").getUsername();
+    String ownKey = SessionKeys.of(request.getSession().getId());
+    SessionRepository<?> repository = beans.getBean(SessionRepository.class);
+    List<Device> all = new ArrayList<>();
+    for (ListedSession one : CurrentRequest.get().call(() -> sessions().list(account))) {
+      String key = one.item().key();
+      // One-time tokens share the collection.
+      Session session =
+          SessionKeys.isOfSession(key) ? repository.findById(SessionKeys.HANDLE + key) : null;
+      if (session != null) {
+        all.add(
+            new Device(one.id(), one.startTime(), one.lastUseTime(), key.equals(ownKey), session));
+      }
+    }
+    return all;
+  }
+
+  /** Ends one of the {@link #devices}. Returns false if the person has none with this ID. */
+  public boolean logOutDevice(HttpServletRequest request, String id) {
+    String account = ownLogin(request, "the logout of a device").getUsername();
+    return CurrentRequest.get().call(() -> sessions().endById(account, id));
+  }
+
+  /**
+   * Ends all sessions and one-time tokens of the person who is logged in, except for this session.
+   * Returns false, and ends nothing, if this session is not stored.
+   */
+  public boolean logOutOtherDevices(HttpServletRequest request) {
+    ownLogin(request, "the logout of other devices");
+    return CurrentRequest.get().call(() -> sessions().endOthers(request.getSession().getId()));
   }
 
   /**
@@ -200,6 +233,20 @@ public final class HoldfastLogins implements ApplicationContextAware {
 
   List<HoldfastConfigurer> chains() {
     return chains;
+  }
+
+  private Sessions sessions() {
+    return holdfast.sessions(admissions.get().properties().session().collection());
+  }
+
+  /** The person who is logged in. Someone who has switched to that person does not count. */
+  private static HoldfastUser ownLogin(HttpServletRequest request, String act) {
+    if (request.getUserPrincipal() instanceof Authentication login
+        && login.getPrincipal() instanceof HoldfastUser user
+        && SessionLogins.originOf(login) == login) {
+      return user;
+    }
+    throw new AccessDeniedException(act + " needs the person's own login");
   }
 
   /** A manager publishes this event for the logins that it checks. */

@@ -24,7 +24,7 @@ public final class HoldfastSession implements Session {
   static final Duration TTL_MAX = Duration.ofDays(3_650);
 
   /** The reasons that mean that another request has changed, moved or ended the session. */
-  private static final Set<String> OVERTAKEN = Set.of("ETAG_MISMATCH", "ITEM_NOT_FOUND");
+  static final Set<String> OVERTAKEN = Set.of("ETAG_MISMATCH", "ITEM_NOT_FOUND");
 
   /** An unchanged session is extended at most this often within its timeout. */
   private static final int EXTENSIONS_MAX = 60;
@@ -37,6 +37,9 @@ public final class HoldfastSession implements Session {
   private boolean hasNewInterval;
   private boolean hasNewRevision;
   private Stored stored;
+
+  /** Null unless the item is as this request has read it. */
+  private Slide slide;
 
   HoldfastSession(MapSession values, Stored stored) {
     this.values = values;
@@ -77,7 +80,17 @@ public final class HoldfastSession implements Session {
 
   synchronized boolean needsExtension() {
     Duration pause = SessionCollections.ttl(ttl(this), stored.owner()).dividedBy(EXTENSIONS_MAX);
-    return getLastAccessedTime().isAfter(stored.accessTime().plus(pause));
+    return getLastAccessedTime().isAfter(stored.accessTime().plus(pause))
+        || (slide != null && slide.isDue());
+  }
+
+  synchronized void setSlide(Slide possible) {
+    slide = possible;
+  }
+
+  /** The slide that gives the item this lifetime, if there is one. */
+  synchronized Optional<Slide> slideBy(Duration ttl) {
+    return Optional.ofNullable(slide).filter(one -> one.idleTimeout().equals(ttl));
   }
 
   /** The next save must store the revision, before the checked changes leave the history. */
@@ -87,6 +100,7 @@ public final class HoldfastSession implements Session {
 
   synchronized void saved(Stored now) {
     stored = now;
+    slide = null;
     changed.clear();
     hasNewInterval = false;
     hasNewRevision = false;
@@ -127,6 +141,7 @@ public final class HoldfastSession implements Session {
       values.setMaxInactiveInterval(newer.getMaxInactiveInterval());
     }
     stored = newer.stored();
+    slide = newer.slide;
   }
 
   @Override

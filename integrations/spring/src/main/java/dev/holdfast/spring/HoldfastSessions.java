@@ -8,6 +8,8 @@ import dev.holdfast.spring.HoldfastSession.Stored;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.time.Instant;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -36,10 +38,16 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
 
   private static final System.Logger LOG = System.getLogger(HoldfastSessions.class.getName());
   private static final String REALM = SessionCollections.REALM;
+  private static final Duration LIMIT_KEPT = Duration.ofMinutes(1);
 
   private final SessionCollections collections;
   private final SessionCodec codec;
   private final Duration timeout;
+
+  /** The longest lifetime that the collection accepts, and when to read that again. */
+  private record Limit(Duration ttl, Instant until) {}
+
+  private volatile Limit limit = new Limit(HoldfastSession.TTL_MAX, Instant.MAX);
 
   HoldfastSessions(SessionCollections collections, Duration timeout, ClassLoader loader) {
     this.collections = collections;
@@ -121,8 +129,10 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     users.forEach(user -> user.isConfirmed = true);
     values.setLastAccessedTime(found.time());
     var principal = SessionLogins.nameOf(values);
-    return new HoldfastSession(
-        values, new Stored(found.owner(), key, found.etag(), found.time(), 0, principal));
+    var stored = new Stored(found.owner(), key, found.etag(), found.time(), 0, principal);
+    var session = new HoldfastSession(values, stored);
+    session.setSlide(found.slide());
+    return session;
   }
 
   /** The item confirms its owner. Any other account, as after a switch of users, needs a read. */
@@ -199,7 +209,43 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     return codec.encode(session, collections.clusterMark());
   }
 
+  /** An operator may set an absolute timeout at any time, and a longer lifetime is then refused. */
+  private void readLimit() {
+    limit =
+        collections
+            .absoluteTimeout()
+            .map(ttl -> new Limit(ttl, Instant.now().plus(LIMIT_KEPT)))
+            .orElse(new Limit(HoldfastSession.TTL_MAX, Instant.MAX));
+  }
+
+  private Duration ttlOf(HoldfastSession session, String owner) {
+    Duration ttl = SessionCollections.ttl(HoldfastSession.ttl(session), owner);
+    if (owner.equals(REALM) || ttl.compareTo(limit.ttl()) <= 0) {
+      return ttl;
+    }
+    if (Instant.now().isAfter(limit.until())) {
+      readLimit();
+    }
+    return Collections.min(List.of(ttl, limit.ttl()));
+  }
+
   private void write(HoldfastSession session) {
+    try {
+      write(session, true);
+    } catch (HoldfastException refused) {
+      switch (refused.reason()) {
+        case "UPGRADE_UNFINISHED" -> write(session, false);
+        case "INVALID_FIELD" -> {
+          readLimit();
+          write(session, true);
+        }
+        default -> throw refused;
+      }
+    }
+  }
+
+  /** {@code marksLogins}: a login may evict another one. That needs a cluster of 0.7.0. */
+  private void write(HoldfastSession session, boolean marksLogins) {
     Stored old = session.stored();
     String key = SessionKeys.of(session.getId());
     boolean keepsKey = old != null && old.key().equals(key);
@@ -214,7 +260,15 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
       // The next person has not asked to be remembered.
       session.resetInterval(timeout);
     }
-    Duration ttl = SessionCollections.ttl(HoldfastSession.ttl(session), owner);
+    Duration ttl = ttlOf(session, owner);
+    Optional<String> principal = SessionLogins.nameOf(session);
+    Optional<Slide> slide = session.slideBy(ttl);
+    if (keepsKey && keepsOwner && !session.isChanged() && slide.isPresent()) {
+      slide.get().send(collections.holdfast());
+      Instant now = session.getLastAccessedTime();
+      session.saved(new Stored(owner, key, old.etag(), now, 0, principal));
+      return;
+    }
     Items items = collections.of(owner).expiringAfter(ttl);
     Transaction write = collections.holdfast().transaction();
     if (!keepsKey || !keepsOwner) {
@@ -223,13 +277,18 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
       }
       // A new ID needs no stamp. That of the principal is outdated after a change of the password.
       String stamp = keepsOwner ? "" : person.map(HoldfastUser::stamp).orElse("");
-      write.put(items.withSessionStamp(stamp), owner, key, encode(session));
+      if (!keepsOwner && person.filter(user -> "".equals(user.stamp())).isPresent()) {
+        // A node before 0.6.0 would store a session that no ban ends.
+        throw new IllegalStateException("logins need a cluster whose upgrade to 0.6.0 is final");
+      }
+      Items stamped = items.withSessionStamp(stamp);
+      boolean isLogin = marksLogins && !stamp.isEmpty();
+      write.put(isLogin ? stamped.asLogin() : stamped, owner, key, encode(session));
     } else if (session.isChanged()) {
       write.replace(items.ifMatch(old.etag()), owner, key, encode(session));
     } else {
       write.touch(items.ifMatch(old.etag()), owner, key, ttl);
     }
-    Optional<String> principal = SessionLogins.nameOf(session);
     if (owner.equals(REALM)) {
       principal.ifPresent(
           name -> write.put(items, owner, SessionKeys.indexOf(name) + key, new byte[0]));

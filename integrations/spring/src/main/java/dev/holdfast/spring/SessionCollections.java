@@ -4,7 +4,10 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Items;
 import dev.holdfast.v1.BatchGetItemsRequest;
+import dev.holdfast.v1.Collection;
+import dev.holdfast.v1.CollectionOwner;
 import dev.holdfast.v1.ItemServiceGrpc;
+import io.grpc.Status;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.Instant;
@@ -21,12 +24,17 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
   /** The owner of the items without an account. */
   static final String REALM = Items.NO_ACCOUNT;
 
-  /** The {@code --ttl-max} of the realm's collection. Only the admin port could tell it. */
+  /** The {@code --ttl-max} of the realm's collection, as the manual declares it. */
   static final Duration GUEST_TTL_MAX = Duration.ofDays(30);
 
   private static final System.Logger LOG = System.getLogger(SessionCollections.class.getName());
 
-  record Found(String owner, byte[] data, String etag, Instant time) {}
+  /** A stored session. {@code slide} is null unless the store can slide it. */
+  record Found(String owner, byte[] data, String etag, Instant time, Slide slide) {
+    Found(String owner, byte[] data, String etag, Instant time) {
+      this(owner, data, etag, time, null);
+    }
+  }
 
   /** The ID in a name that begins with {@code realms/R/accounts/ID}. */
   static String idIn(String name) {
@@ -68,7 +76,8 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
                     item.getData().toByteArray(),
                     item.getEtag(),
                     Instant.ofEpochSecond(
-                        item.getUpdateTime().getSeconds(), item.getUpdateTime().getNanos())));
+                        item.getUpdateTime().getSeconds(), item.getUpdateTime().getNanos()),
+                    Slide.of(item, response.getCheckTime())));
   }
 
   /** Reads again after deleting, because a login may have moved the item in between. */
@@ -82,14 +91,14 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
   void check(Duration ttl) {
     try {
       holdfast.logins().only().findById(unusedName());
-      if (!isOfSessions()) {
+      if (!rules(properties.collection()).map(Collection::getSessions).orElse(true)) {
         throw new IllegalStateException(
             "holdfast.session.collection: %s is no collection of sessions, and cannot become one."
                     .formatted(properties.collection())
                 + " If it exists, set the property to a new name. Once the upgrade to 0.6.0 is"
                 + " final, run: holdfast collection set NAME --sessions --default-ttl 30m");
       }
-      if (!accepts(of(REALM).ifMatch("1").expiringAfter(ttl(ttl, REALM)), REALM)) {
+      if (!rules(properties.guestCollection()).map(one -> takesGuests(one, ttl)).orElse(true)) {
         throw new IllegalStateException(
             "visitors can get no sessions. Run: holdfast collection set "
                 + properties.guestCollection()
@@ -103,25 +112,42 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
     }
   }
 
-  /** Only a collection of sessions takes a stamp. A node before 0.6.0 ignores even a wrong one. */
+  /** Whether the first collection is known to be one of sessions. */
   boolean isOfSessions() {
-    Items items = holdfast.items(properties.collection());
-    return accepts(items.withSessionStamp("0".repeat(32)), unusedName())
-        && !accepts(items.withSessionStamp("wrong"), unusedName());
+    return rules(properties.collection()).filter(Collection::getSessions).isPresent();
   }
 
-  /** Only the admin port shows a collection's rules, so this tries a put that cannot succeed. */
-  private static boolean accepts(Items items, String owner) {
+  /** The absolute timeout of the sessions of accounts, if they have one. */
+  Optional<Duration> absoluteTimeout() {
+    return rules(properties.collection())
+        .filter(Collection::hasTtlMax)
+        .map(rules -> Slide.duration(rules.getTtlMax()));
+  }
+
+  /**
+   * Empty: the node is older than 0.7.0, and cannot tell. It still refuses a wrong write. A
+   * collection that is not declared has the default instance.
+   */
+  private Optional<Collection> rules(String name) {
     try {
-      items.put(owner, unusedName(), new byte[0]);
-      throw new IllegalStateException("the cluster has stored an item that it had to refuse");
+      return Optional.of(holdfast.items(name).rules());
     } catch (HoldfastException refused) {
-      return switch (refused.reason()) {
-        case "ACCOUNT_NOT_FOUND", "ITEM_NOT_FOUND", "ETAG_MISMATCH" -> true;
-        case "INVALID_FIELD", "UPGRADE_UNFINISHED" -> false;
-        default -> throw refused;
-      };
+      if (refused.reason().equals("INVALID_FIELD")) {
+        return Optional.of(Collection.getDefaultInstance());
+      }
+      if (refused.code() != Status.Code.UNIMPLEMENTED) {
+        throw refused;
+      }
+      LOG.log(Level.INFO, "cannot check the collection " + name + " on a node before 0.7.0");
+      return Optional.empty();
     }
+  }
+
+  private static boolean takesGuests(Collection rules, Duration ttl) {
+    boolean isLimited = rules.hasTtlMax() || !rules.getNoPersonalData();
+    Duration limit = Slide.duration(rules.hasTtlMax() ? rules.getTtlMax() : rules.getDefaultTtl());
+    return rules.getOwner() == CollectionOwner.COLLECTION_OWNER_REALM
+        && (!isLimited || ttl(ttl, REALM).compareTo(limit) <= 0);
   }
 
   private static String unusedName() {

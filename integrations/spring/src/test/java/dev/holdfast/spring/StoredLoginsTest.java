@@ -3,6 +3,7 @@ package dev.holdfast.spring;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.holdfast.Holdfast;
 import dev.holdfast.Items;
@@ -142,6 +143,37 @@ class StoredLoginsTest extends WithNode {
       assertNotNull(later.findById(cart.getId()));
       assertNull(later.findById(staff.getId()));
     }
+  }
+
+  @Test
+  void anUnchangedSessionSlidesAndKeepsItsEtag() throws Exception {
+    HoldfastSession session = save(sessions.createSession(), account("ada"));
+    var before = holdfast.sessions("logins").check(session.getId()).orElseThrow().item();
+    Thread.sleep(20);
+    HoldfastSession later = sessions.findById(session.getId());
+    later.setLastAccessedTime(Instant.now().plusSeconds(600));
+    sessions.save(later);
+    var after = holdfast.sessions("logins").check(session.getId()).orElseThrow().item();
+    assertEquals(before.etag(), after.etag());
+    assertTrue(after.expireTime().orElseThrow().isAfter(before.expireTime().orElseThrow()));
+  }
+
+  @Test
+  void aLoginEvictsTheOldestAndObeysTheAbsoluteTimeout() throws Exception {
+    HoldfastSession oldest = save(sessions.createSession(), account("ada"));
+    command("collection set logins --items-max 2 --evict-oldest true --absolute-timeout 12h");
+    // This write adds the session to the list for evictions. It keeps its ID and its start.
+    String id = holdfast.sessions("logins").list("ada").get(0).id();
+    oldest.changeSessionId();
+    sessions.save(oldest);
+    assertEquals(id, holdfast.sessions("logins").list("ada").get(0).id());
+    HoldfastSession remembered = sessions.createSession();
+    remembered.setMaxInactiveInterval(Duration.ofDays(30));
+    save(remembered, account("ada"));
+    save(sessions.createSession(), account("ada"));
+    assertNull(sessions.findById(oldest.getId()));
+    var listed = holdfast.sessions("logins").list("ada").get(0);
+    assertEquals(Duration.ofHours(12), Duration.between(listed.startTime(), listed.expireTime()));
   }
 
   private HoldfastSessions repository(Holdfast client, String collection) {

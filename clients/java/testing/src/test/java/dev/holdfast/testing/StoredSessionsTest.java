@@ -20,6 +20,7 @@ import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Items;
+import dev.holdfast.ListedSession;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.NewSession;
 import dev.holdfast.Proof;
@@ -143,6 +144,42 @@ class StoredSessionsTest {
     }
     assertEquals(
         List.of("CompleteLogin", "LookupItem", "UpdateItem", "DeleteItem", "EndSessions"),
+        methods.stream().map(one -> one.replaceFirst(".*/", "")).toList());
+  }
+
+  @Test
+  void devicesAreListedRotatedAndEnded() {
+    List<String> tokens = List.of(logIn(web), logIn(web), logIn(web));
+    String other = logIn(app);
+    List<String> ids = web.list("ada").stream().map(ListedSession::id).toList();
+    String rotated = web.rotate(tokens.get(0), "[2]").orElseThrow().text();
+    CheckedSession session = web.check(rotated).orElseThrow();
+    assertEquals(List.of(ids.get(0), "[2]"), List.of(session.id(), session.item().json()));
+    assertEquals(Optional.empty(), web.rotateAsync(tokens.get(0)).join());
+    assertTrue(web.endById("ada", ids.get(0)));
+    assertFalse(web.endById("ada", ids.get(0)) || web.endById("ada", null));
+    assertFalse(web.endOthers(rotated));
+    assertEquals(2, web.list("ada").size());
+    assertTrue(web.endOthersAsync(tokens.get(1)).join());
+    assertEquals(List.of(ids.get(1)), web.list("ada").stream().map(ListedSession::id).toList());
+    assertEquals(Optional.empty(), app.check(other));
+    assertTrue(holdfast.items("web").rules().getSessions());
+  }
+
+  @Test
+  void aSlidingCheckSeldomWrites(TestNode node) throws InterruptedException {
+    List<String> methods = new CopyOnWriteArrayList<>();
+    var settings = node.settings().realm(holdfast.realmName().substring("realms/".length()));
+    try (Holdfast counted = settings.onAttempt(one -> methods.add(one.method())).connect()) {
+      Sessions sliding = counted.sessions("web").sliding();
+      assertTrue(sliding.check(logIn(web)).isPresent());
+      BegunSession begun = web.expiringAfter(Duration.ofSeconds(20)).begin(ada(), "google", "1");
+      Thread.sleep(2_200);
+      Instant end = sliding.check(begun.token().text()).orElseThrow().item().expireTime().get();
+      assertTrue(end.isAfter(begun.login().sessionExpireTime().plusSeconds(2)));
+    }
+    assertEquals(
+        List.of("LookupItem", "LookupItem", "SlideSession"),
         methods.stream().map(one -> one.replaceFirst(".*/", "")).toList());
   }
 
