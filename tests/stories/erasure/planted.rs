@@ -18,6 +18,11 @@ impl Planted {
     /// Creates the account `id`, and another one that is merged into it.
     pub(super) async fn into(cluster: &Cluster, id: &str) -> Self {
         ok(cluster, "collection set notes --feed true").await;
+        ok(
+            cluster,
+            "collection set web --sessions --idle-timeout 1h --items-max 5",
+        )
+        .await;
         ok(cluster, "purpose set ads").await;
         ok(
             cluster,
@@ -30,6 +35,7 @@ impl Planted {
         };
         planted.account(id).await;
         planted.credentials(&api::account_name(id)).await;
+        planted.session(&api::account_name(id)).await;
         planted.cases(id).await;
         planted
     }
@@ -114,6 +120,17 @@ impl Planted {
             "textVersion": "1", "source": self.text("sealed source of a consent"),
         });
         self.call("PrivacyService/RecordConsent", consent).await;
+    }
+
+    /// A session's key is also in its deadline, and in the list for evictions.
+    async fn session(&mut self, name: &str) {
+        let read = json!({ "name": name }).to_string();
+        let (_, record) = api::http_call(&self.address, "CredentialService/GetLoginRecord", &read).await;
+        let (key, stamp) = (self.text("key of a session"), &record["sessionStamp"]);
+        let write =
+            json!({ "collection": "web", "key": key, "json": "1", "sessionStamp": stamp, "isLogin": true });
+        self.call("ItemService/Transact", json!({ "name": name, "writes": [write] }))
+            .await;
     }
 
     async fn credentials(&mut self, name: &str) {

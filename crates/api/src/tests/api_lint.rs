@@ -194,6 +194,8 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
                 (_, "RecordLogin" | "CompleteLogin") => assert!(has("request_id", Type::String), "{what}"),
+                // Nor is the use of a session, whose collection has no feed.
+                (_, "SlideSession" | "RotateSession") => assert!(has("request_id", Type::String), "{what}"),
                 (
                     "AccountService" | "CredentialService" | "IdentifierService" | "ItemService"
                     | "LifecycleService" | "PrivacyService",

@@ -59,7 +59,7 @@ impl Api {
         [session["id"].clone(), session["startTime"].clone()]
     }
 
-    async fn keys(&self) -> String {
+    async fn session_keys(&self) -> String {
         self.list(ANN, "sessions", "").await.join(" ").replace("=1", "")
     }
 
@@ -184,7 +184,7 @@ async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
     wait(20).await;
     api.log_in(ANN, "new").await;
     declare(json!({ "defaultTtl": "10s", "ttlMax": "10s" })).await;
-    assert_eq!(api.keys().await, "new");
+    assert_eq!(api.session_keys().await, "new");
     // A program that does not know the setting leaves it.
     declare(json!({ "defaultTtl": "10s" })).await;
     let rules = api
@@ -196,7 +196,7 @@ async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
     assert_eq!(rules["collection"]["ttlMax"], "10s");
     declare(json!({ "defaultTtl": "600s", "ttlMax": "0s" })).await;
     wait(15).await;
-    assert_eq!(api.keys().await, "new");
+    assert_eq!(api.session_keys().await, "new");
 }
 
 #[tokio::test(start_paused = true)]
@@ -233,12 +233,15 @@ async fn a_device_is_ended_by_its_id_under_any_key() {
     ] {
         assert_eq!(api.ok("EndSession", request).await["ended"] == true, has_ended);
     }
-    assert_eq!(api.keys().await, "b c");
+    assert_eq!(api.session_keys().await, "b c");
     let details = api.details("c").await;
     let kept = json!({ "collection": "sessions", "key": "c" });
     api.ok("EndSessions", json!({ "name": ANN, "keptSession": kept }))
         .await;
-    assert_eq!((api.keys().await, api.details("c").await), ("c".into(), details));
+    assert_eq!(
+        (api.session_keys().await, api.details("c").await),
+        ("c".into(), details)
+    );
     assert!(api.has_session(BOB, "bob").await);
 }
 
@@ -248,7 +251,7 @@ async fn only_a_login_evicts_and_expired_sessions_go_first() {
     for key in ["c", "b", "a"] {
         api.log_in(ANN, key).await;
     }
-    assert_eq!(api.keys().await, "a b");
+    assert_eq!(api.session_keys().await, "a b");
     api.ok("RotateSession", json!({ "name": session("b"), "newKey": "d" }))
         .await;
     for key in ["t1", "t2"] {
@@ -256,12 +259,12 @@ async fn only_a_login_evicts_and_expired_sessions_go_first() {
     }
     assert_eq!(api.put_token("t3").await.unwrap_err(), "LIMIT_EXCEEDED");
     api.log_in(ANN, "e").await;
-    assert_eq!(api.keys().await, "a e t1 t2");
+    assert_eq!(api.session_keys().await, "a e t1 t2");
     api.ok("UpdateItem", json!({ "name": session("e"), "ttl": "0.001s" }))
         .await;
     api.put(ANN, "notes/tick", 1).await;
     api.log_in(ANN, "f").await;
-    assert_eq!(api.keys().await, "a f t1 t2");
+    assert_eq!(api.session_keys().await, "a f t1 t2");
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,7 +282,7 @@ async fn without_eviction_only_expired_sessions_make_room() {
         .await;
     api.put(ANN, "notes/tick", 1).await;
     api.ok("Transact", login).await;
-    assert_eq!(api.keys().await, "b");
+    assert_eq!(api.session_keys().await, "b");
 }
 
 #[tokio::test(start_paused = true)]
@@ -456,7 +459,10 @@ async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
     assert_eq!(api.details("a").await, details);
     api.log_in(ANN, "c").await;
     assert_eq!(
-        (api.keys().await.as_str(), rows(&cluster, RowKind::SessionDue)),
+        (
+            api.session_keys().await.as_str(),
+            rows(&cluster, RowKind::SessionDue)
+        ),
         ("a c", 2)
     );
 }

@@ -176,7 +176,7 @@ mod tests {
         let (realm, ann) = (arbitrary::realm(7), AccountId::new("ann").unwrap());
         let item = ItemKey::new(&ann, &ItemPlace::new("s", "k/1"));
         let id = SessionId::derive(&realm, &ann, &item.place, 0);
-        assert_eq!(id.to_string(), "IDHERE");
+        assert_eq!(id.to_string(), "66c0959c0ba8ed8efe4c16a9");
         let session = Session {
             id: SessionId([1; 12]),
             start: Stamp(2),
