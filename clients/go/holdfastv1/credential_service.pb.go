@@ -1128,8 +1128,8 @@ func (x *ReplaceCredentialRequest) GetKeptSession() *KeptSession {
 }
 
 // The one session of an account that a change does not end. It gets a new etag.
-// If the account does not have it, the change takes effect all the same. Errors: ITEMS_MOVING,
-// UPGRADE_UNFINISHED.
+// If the account does not have it, a change of credentials takes effect all the same. Errors:
+// ITEMS_MOVING, UPGRADE_UNFINISHED.
 type KeptSession struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A collection with `sessions`.

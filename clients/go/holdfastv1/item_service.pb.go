@@ -46,7 +46,7 @@ type Item struct {
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
 	// From this time on, the item is absent. Unset: never.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// Set when a session is read, once the upgrade to 0.7.0 is final.
+	// Set when a session is read. Releases before 0.7.0 leave it out.
 	Session       *Session `protobuf:"bytes,7,opt,name=session,proto3" json:"session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -163,7 +163,8 @@ func (*Item_Json) isItem_Value() {}
 // What the store knows of a session besides its value.
 type Session struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stays the same when the session gets a new key. It lets nobody in, so a page may show it.
+	// Stays the same when the session gets a new key. It lets nobody in, so a page may show it. This
+	// and `start_time` are unset until the upgrade to 0.7.0 is final.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// When the person logged in. `Collection.ttl_max` counts from here.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`

@@ -106,7 +106,7 @@ type ItemServiceClient interface {
 	// Records that a check has found a session in use, which restarts its idle timeout. It never
 	// shortens a session, and keeps its etag. It is idempotent, so no record of the request is kept.
 	// The caller only needs the right to read the collection. Errors: ITEM_NOT_FOUND, ETAG_MISMATCH
-	// (another write came first, so nothing is left to do), UPGRADE_UNFINISHED.
+	// (another write came first, so nothing is left to do).
 	SlideSession(ctx context.Context, in *SlideSessionRequest, opts ...grpc.CallOption) (*SlideSessionResponse, error)
 	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
 	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
@@ -354,7 +354,7 @@ type ItemServiceServer interface {
 	// Records that a check has found a session in use, which restarts its idle timeout. It never
 	// shortens a session, and keeps its etag. It is idempotent, so no record of the request is kept.
 	// The caller only needs the right to read the collection. Errors: ITEM_NOT_FOUND, ETAG_MISMATCH
-	// (another write came first, so nothing is left to do), UPGRADE_UNFINISHED.
+	// (another write came first, so nothing is left to do).
 	SlideSession(context.Context, *SlideSessionRequest) (*SlideSessionResponse, error)
 	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
 	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,

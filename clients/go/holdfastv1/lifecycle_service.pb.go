@@ -1267,7 +1267,8 @@ type EndSessionsRequest struct {
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
-	// The one session that goes on, for "log out all other devices". Releases before 0.7.0 ignore it.
+	// The one session that goes on, for "log out all other devices". If the account does not have
+	// it, the request fails with ITEM_NOT_FOUND, and ends nothing. Releases before 0.7.0 ignore it.
 	KeptSession   *KeptSession `protobuf:"bytes,4,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -795,8 +795,8 @@ type ExportPersonalDataResponse struct {
 	// The changes that are still kept: for each account its own, then those of its items, newest
 	// first.
 	Changes []*AccountChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
-	// The items. Those of `withheld_collections` have no key in their name, and no value unless
-	// `include_session_values` applies.
+	// The items. Those of `withheld_collections` have no value and no key in their name. Sessions
+	// never have their key.
 	Items []*Item `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty"`
 	// The collections that are secret (`Collection.secret`) or no longer declared. They may hold what
 	// lets a person in, such as tokens. Set in the first message.

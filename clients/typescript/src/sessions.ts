@@ -33,7 +33,7 @@ import {
 const TOKEN_BYTES = 32;
 /** How long a check waits for its slide. */
 const SLIDE_TIMEOUT_MS = 1_000;
-/** Until the upgrade to 0.7.0 is final, a session in use is extended this often in its lifetime. */
+/** With a node of 0.6.0, a session in use is extended this often in its lifetime. */
 const EXTENSIONS = 10;
 const NOT_FINAL = "the upgrade to 0.7.0 is not final";
 
@@ -150,7 +150,7 @@ export class Sessions {
     }
     if (slide) await this.#slide(found.item, found.checkTime).catch(warnOfSlide);
     return {
-      id: found.item.session?.id,
+      id: found.item.session?.id || undefined,
       accountId: found.accountId,
       accountState: found.accountState,
       item: hideInJson(itemOf(found.item)),
@@ -164,11 +164,15 @@ export class Sessions {
     const timeoutMs = Math.min(client.config.timeoutMs ?? SLIDE_TIMEOUT_MS, SLIDE_TIMEOUT_MS);
     if (item.session) {
       if (msOf(checkTime) < msOf(item.session.slideTime)) return;
-      const slid = await client.call(method.slideSession, { name, etag, checkTime }, { timeoutMs });
-      item.expireTime = slid.expireTime;
-      return;
+      try {
+        const request = { name, etag, checkTime };
+        item.expireTime = (await client.call(method.slideSession, request, { timeoutMs })).expireTime;
+        return;
+      } catch (error) {
+        if (!(error instanceof HoldfastError && error.code === "UNIMPLEMENTED")) throw error;
+      }
     }
-    // The upgrade to 0.7.0 is not final.
+    // The node or its leader still runs 0.6.0.
     const ttlMs = msOf(item.expireTime) - msOf(item.updateTime);
     if (Date.now() < msOf(item.updateTime) + ttlMs / EXTENSIONS) return;
     const request = { name, etag, ttl: ttlOf(ttlMs) };
@@ -211,7 +215,7 @@ export class Sessions {
   }
 
   #listed(item: v1.Item): ListedSession {
-    if (!item.session) {
+    if (!item.session?.id) {
       const why = `the collection ${this.#collection} is not declared with --sessions, or ${NOT_FINAL}`;
       throw refusal(new Failure("FAILED_PRECONDITION", why));
     }
@@ -247,8 +251,8 @@ export class Sessions {
       throw refusal(new Failure("FAILED_PRECONDITION", NOT_FINAL, details));
     }
     const request = { name: this.#client.name(session.accountId), keptSession: this.kept(token) };
-    await this.#client.call(v1.LifecycleService.method.endSessions, request, options);
-    return true;
+    const { endSessions } = v1.LifecycleService.method;
+    return (await this.#client.call(endSessions, request, options).catch(absent)) !== undefined;
   }
 
   /** Lets the session expire `ttlMs` from now, perhaps with a new value. False: it has ended. */

@@ -16,7 +16,7 @@ use crate::error::{ClientError, Outcome};
 
 /// How long a check waits for its slide.
 const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Until the upgrade to 0.7.0 is final, a session in use is extended this often in its lifetime.
+/// With a node of 0.6.0, a session in use is extended this often in its lifetime.
 const EXTENSIONS: u32 = 10;
 
 /// The sessions in one collection that is declared with `sessions`. Cheap to clone.
@@ -168,9 +168,12 @@ impl Sessions {
                 check_time,
                 ..Default::default()
             };
-            return Ok(self.client.slide_session(request, &options).await?.expire_time);
+            match self.client.slide_session(request, &options).await {
+                Err(error) if error.code == Code::Unimplemented => {}
+                slid => return Ok(slid?.expire_time),
+            }
         }
-        // The upgrade to 0.7.0 is not final.
+        // The node or its leader still runs 0.6.0.
         let written = time(item.update_time);
         let ttl = time(item.expire_time).duration_since(written).unwrap_or_default();
         if SystemTime::now() < written + ttl / EXTENSIONS {
@@ -235,7 +238,7 @@ impl Sessions {
             }
             request.page_token = page.next_page_token;
         }
-        if all.iter().any(|item| item.session.is_none()) {
+        if !all.iter().all(has_id) {
             return Err(refusal(format!(
                 "the collection {:?} is not declared with --sessions, or the upgrade to 0.7.0 is not final",
                 self.collection
@@ -269,7 +272,7 @@ impl Sessions {
             return Ok(false);
         };
         // A node of 0.6.0 would end this session, too.
-        if checked.check_time.is_none() {
+        if !checked.item.as_ref().is_some_and(has_id) {
             return Err(refusal("the upgrade to 0.7.0 is not final"));
         }
         let request = v1::EndSessionsRequest {
@@ -277,10 +280,7 @@ impl Sessions {
             kept_session: Some(self.kept(token)),
             ..Default::default()
         };
-        self.client
-            .end_sessions(request, &self.options)
-            .await
-            .map(|_| true)
+        Ok(found(self.client.end_sessions(request, &self.options).await)?.is_some())
     }
 
     /// Lets a session last for this long from now. Returns `false` if it has ended.
@@ -351,6 +351,12 @@ fn new_token() -> Result<String, ClientError> {
     let mut random = [0; 32];
     getrandom::fill(&mut random).map_err(|error| refusal(format!("no token can be made: {error}")))?;
     Ok(BASE64_URL_SAFE_NO_PAD.encode(random))
+}
+
+fn has_id(item: &v1::Item) -> bool {
+    item.session
+        .as_ref()
+        .is_some_and(|session| !session.id.is_empty())
 }
 
 /// A time in a node's answer.

@@ -102,7 +102,7 @@ item_mutations! {
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
     TransactRequest => transact, transacted, needs feature_of;
-    SlideSessionRequest => slide_session, slid, needs |_| Some(Feature::WholeSessions);
+    SlideSessionRequest => slide_session, slid;
     RotateSessionRequest => rotate_session, rotated, needs |_| Some(Feature::WholeSessions);
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::Footprint;
-use holdfast_types::{ItemPlace, Millis, RealmNumber, Stamp};
+use holdfast_types::{Feature, ItemPlace, Millis, RealmNumber, Stamp};
 use holdfast_wire::v1::LookupItemResponse;
 use prost::{Message, encoding};
 use prost_types::Timestamp;
@@ -51,6 +51,8 @@ struct Entry {
     answer: Vec<u8>,
     /// Whether its item has `session`.
     has_session: bool,
+    /// Whether that lacks its ID, because the upgrade was not final.
+    lacks_id: bool,
     end: Option<Millis>,
     rows: Footprint,
     realm: Stamp,
@@ -94,7 +96,8 @@ impl Lookups {
         let entry = self.0.get(&Key(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
             && (entry.realm == fresh.realm_stamp() || planted!("lookup-outlives-its-realm"))
-            && entry.end.is_none_or(|end| clock < end);
+            && entry.end.is_none_or(|end| clock < end)
+            && !(entry.lacks_id && fresh.shard.has(Feature::WholeSessions));
         // Simulated stores are so small that no entry would ever be pushed out.
         if !is_valid || unlucky!("lookups.entry-was-pushed-out") {
             return None;
@@ -123,9 +126,11 @@ impl Lookups {
         if bytes > ANSWER_BYTES_MAX {
             return;
         }
+        let session = answer.item.as_ref().and_then(|item| item.session.as_ref());
         let entry = Entry {
             answer: answer.encode_to_vec(),
-            has_session: answer.item.as_ref().is_some_and(|item| item.session.is_some()),
+            has_session: session.is_some(),
+            lacks_id: session.is_some_and(|session| session.id.is_empty()),
             end: end.filter(|_| !planted!("lookup-outlives-its-item")),
             rows,
             realm: fresh.realm_stamp(),

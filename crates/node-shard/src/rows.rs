@@ -113,12 +113,19 @@ impl FreshRows<'_> {
 
     /// An item of these rows for a response.
     pub fn item_message(&self, name: String, place: &ItemPlace, item: Item) -> v1::Item {
-        // Until the upgrade is final, an ID would not last, and a session cannot slide.
-        let session = (item.session.is_some() && self.shard.has(Feature::WholeSessions)).then(|| {
-            items::session_to_message(self.realm().config.collections.get(&place.collection)?, &item)
-        });
+        let rules = || self.realm().config.collections.get(&place.collection);
+        let mut session = item
+            .session
+            .and_then(|_| items::session_to_message(rules()?, &item));
+        // Until the upgrade is final, no write stores these two, so they would not last.
+        if let Some(session) = session
+            .as_mut()
+            .filter(|_| !self.shard.has(Feature::WholeSessions))
+        {
+            (session.id, session.start_time) = (String::new(), None);
+        }
         v1::Item {
-            session: session.flatten(),
+            session,
             ..items::to_message(name, item)
         }
     }

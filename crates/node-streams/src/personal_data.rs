@@ -208,10 +208,20 @@ impl Export {
         );
         Ok(Answer {
             accounts: vec![own],
-            withheld_collections: self.withheld.iter().cloned().collect(),
+            withheld_collections: self
+                .withheld
+                .iter()
+                .filter(|name| !self.shows_values(name))
+                .cloned()
+                .collect(),
             export_time: Some(time::timestamp(self.log_clock)),
             ..Answer::default()
         })
+    }
+
+    /// Whether only the keys of this secret collection are withheld.
+    fn shows_values(&self, collection: &str) -> bool {
+        self.with_session_values && self.rows.realm().config.has_sessions_in(collection)
     }
 
     /// Plans the changes of one account and of its items, and notes the collections left out.
@@ -347,7 +357,7 @@ impl Export {
                 && inventory.has(&key.place.collection, &item, self.expiry_clock)
             {
                 let is_withheld = self.withheld.contains(&key.place.collection);
-                let has_value = !is_withheld || (self.with_session_values && item.session.is_some());
+                let has_value = !is_withheld || self.shows_values(&key.place.collection);
                 let place = if is_withheld {
                     ItemPlace::new(key.place.collection, "")
                 } else {

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _TOKEN_BYTES = 32
 # How long a check waits for its slide.
 _SLIDE_TIMEOUT_S = 1.0
-# Until the upgrade to 0.7.0 is final, a session in use is extended this often in its lifetime.
+# With a node of 0.6.0, a session in use is extended this often in its lifetime.
 _EXTENSIONS = 10
 _NOT_FINAL = "the upgrade to 0.7.0 is not final"
 # None is a value: JSON's null.
@@ -154,13 +154,17 @@ class AsyncSessions(Typed):
         item, client = checked.item, self._client
         timeout = min(client.config.timeout or _SLIDE_TIMEOUT_S, _SLIDE_TIMEOUT_S)
         if item.HasField("session"):
-            if checked.check_time.ToNanoseconds() >= item.session.slide_time.ToNanoseconds():
-                slide = v1.SlideSessionRequest(
-                    name=item.name, etag=item.etag, check_time=checked.check_time
-                )
+            if checked.check_time.ToNanoseconds() < item.session.slide_time.ToNanoseconds():
+                return
+            time = checked.check_time
+            slide = v1.SlideSessionRequest(name=item.name, etag=item.etag, check_time=time)
+            try:
                 item.expire_time.CopyFrom((await client.call(slide, timeout=timeout)).expire_time)
-            return
-        # The upgrade to 0.7.0 is not final.
+                return
+            except HoldfastError as error:
+                if error.code != Code.UNIMPLEMENTED:
+                    raise
+        # The node or its leader still runs 0.6.0.
         written = item.update_time.ToDatetime(UTC)
         ttl = item.expire_time.ToDatetime(UTC) - written
         if datetime.now(UTC) >= written + ttl / _EXTENSIONS:
@@ -194,7 +198,7 @@ class AsyncSessions(Typed):
         return sorted(listed, key=lambda one: one.start_time)
 
     def _listed(self, item: v1.Item) -> ListedSession:
-        if not item.HasField("session"):
+        if not item.session.id:
             why = f"the collection {self._collection} is not declared with --sessions, "
             raise refusal(Failure(Code.FAILED_PRECONDITION, why + f"or {_NOT_FINAL}"))
         return ListedSession(
@@ -225,8 +229,7 @@ class AsyncSessions(Typed):
             raise refusal(Failure(code, _NOT_FINAL, reason, never_sent=True))
         name = self._client.name(session.account_id)
         request = v1.EndSessionsRequest(name=name, kept_session=self.kept(token))
-        await self._client.call(request, **options)
-        return True
+        return await found(self._client.call(request, **options)) is not None
 
     async def extend(
         self,

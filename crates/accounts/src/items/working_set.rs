@@ -291,6 +291,7 @@ impl<V: View> Draft<'_, V> {
     /// Writes a session with other times, and keeps its etag. Usually that is the plan's only row.
     pub(crate) fn slide_item(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
         let ItemKey { account, place } = key;
+        new.session = new.session.filter(|_| self.has(Feature::WholeSessions));
         self.settle_deadline(key, Some(old), Some(&mut new));
         let rules = &self.ctx.realm.config.collections[&place.collection];
         let inventory = self.inventory(account);

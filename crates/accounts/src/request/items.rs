@@ -264,6 +264,8 @@ impl ItemAction {
     pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
         let is_alone = path == StepPath::Alone;
         match self {
+            // Until the upgrade is final, a slide writes a row of the release before.
+            Self::Session(SessionAction::Slide(_)) => Feature::Sessions,
             Self::Session(_) | Self::Put { is_login: true, .. } => Feature::WholeSessions,
             Self::Put { stamp: Some(_), .. } => Feature::Sessions,
             Self::Update { expiry, .. } if *expiry == Expiry::Never => Feature::RealmItems,

@@ -233,6 +233,8 @@ async fn a_device_is_ended_by_its_id_under_any_key() {
     ] {
         assert_eq!(api.ok("EndSession", request).await["ended"] == true, has_ended);
     }
+    let rotated = json!({ "name": ANN, "keptSession": { "collection": "sessions", "key": "a" } });
+    assert_eq!(api.fails("EndSessions", rotated).await, "ITEM_NOT_FOUND");
     assert_eq!(api.session_keys().await, "b c");
     let details = api.details("c").await;
     let kept = json!({ "collection": "sessions", "key": "c" });
@@ -418,13 +420,21 @@ async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
     for key in ["b", "a"] {
         api.log_in(ANN, key).await;
     }
-    let mut check = api.check("a").await;
-    assert!(check["item"]["session"].is_null() && check["checkTime"].is_null());
+    // New values must not shorten the idle timeout, although no row has it.
+    for _ in 0..3 {
+        wait(9).await;
+        for key in ["b", "a"] {
+            api.ok("UpdateItem", json!({ "name": session(key), "json": "1" }))
+                .await;
+            api.slide(key).await;
+        }
+    }
+    let check = api.check("a").await;
+    assert_eq!(seconds(&check["checkTime"], &check["item"]["expireTime"]), 20);
+    assert!(check["item"]["session"]["id"].is_null());
     assert_eq!(rows(&cluster, RowKind::SessionDue), 0);
-    check["checkTime"] = check["item"]["updateTime"].clone();
     let write = json!({ "collection": "sessions", "key": "c", "json": "1", "sessionStamp": api.stamp(ANN).await, "isLogin": true });
     for (verb, request) in [
-        ("SlideSession", slide_after(&check)),
         ("RotateSession", json!({ "name": session("a"), "newKey": "c" })),
         (
             "EndSession",

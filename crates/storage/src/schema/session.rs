@@ -72,7 +72,8 @@ pub(super) fn complete(
         id: SessionId::derive(realm, &key.account, &key.place, 0),
         start: written,
         idle: match expiry.minus(item.update_time.0).0 {
-            ms if ms == 0 || Some(ms) == rules.default_ttl_ms => IdleTimeout::OfCollection,
+            // A write of only the value leaves less than the `ttl` between the two times.
+            ms if Some(ms) <= rules.default_ttl_ms => IdleTimeout::OfCollection,
             ms => IdleTimeout::Own(ms),
         },
         is_login: true,

@@ -172,7 +172,7 @@ impl<'d, W: Write> Writer<'d, W> {
             for name in &head.withheld_collections {
                 note!(
                     "the contents of the collection {name} are withheld; if they cannot let anyone into the account, \
-                     run `holdfast collection set {name} --secret false`, or for sessions add --session-values"
+                     run `holdfast collection set {name} --secret false`. For sessions, add --session-values instead"
                 );
             }
             self.document.begin(&mut self.out, &head)?;

@@ -345,7 +345,7 @@ public final class Sessions {
   }
 
   private ListedSession listed(Item item) {
-    if (!item.message.hasSession()) {
+    if (item.message.getSession().getId().isEmpty()) {
       String why =
           "the collection %s is not declared with --sessions, or the upgrade to 0.7.0 is not final";
       throw HoldfastException.of(
@@ -384,7 +384,7 @@ public final class Sessions {
               var request = EndSessionsRequest.newBuilder().setKeptSession(kept(token));
               request.setName(client.accountName(session.get().accountId()));
               var method = LifecycleServiceGrpc.getEndSessionsMethod();
-              return client.start(method, request.build(), false).map(ended -> true).result();
+              return client.start(method, request.build(), true).map(Objects::nonNull).result();
             });
   }
 

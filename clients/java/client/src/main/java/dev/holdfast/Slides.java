@@ -4,6 +4,7 @@ import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.LookupItemResponse;
 import dev.holdfast.v1.SlideSessionRequest;
 import dev.holdfast.v1.UpdateItemRequest;
+import io.grpc.Status.Code;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.Instant;
@@ -17,7 +18,7 @@ final class Slides {
   /** How long a check waits for its slide. */
   private static final Duration TIMEOUT = Duration.ofSeconds(1);
 
-  /** Until the upgrade to 0.7.0 is final, a session is extended this often in its lifetime. */
+  /** With a node or a leader of 0.6.0, a session is extended this often in its lifetime. */
   private static final int EXTENSIONS = 10;
 
   /** Another request has changed or ended the session since the check. */
@@ -52,7 +53,13 @@ final class Slides {
         .start(ItemServiceGrpc.getSlideSessionMethod(), request.build(), false)
         .map(slid -> item.toBuilder().setExpireTime(slid.getExpireTime()))
         .map(slid -> checked.toBuilder().setItem(slid).build())
-        .result();
+        .result()
+        .exceptionallyCompose(
+            error ->
+                Pending.unwrap(error) instanceof HoldfastException refused
+                        && refused.code() == Code.UNIMPLEMENTED
+                    ? extend(client, checked)
+                    : CompletableFuture.failedFuture(error));
   }
 
   private static CompletableFuture<LookupItemResponse> extend(

@@ -24,7 +24,7 @@ record Slide(SlideSessionRequest request, Duration idleTimeout, boolean isDue) {
 
   /** Null for a guest, and until the upgrade to 0.7.0 is final. */
   static Slide of(Item item, Timestamp checkTime) {
-    if (!item.getSession().hasIdleTimeout()) {
+    if (item.getSession().getId().isEmpty() || !item.getSession().hasIdleTimeout()) {
       return null;
     }
     var request = SlideSessionRequest.newBuilder().setName(item.getName()).setEtag(item.getEtag());
