@@ -166,7 +166,9 @@ export class Sessions {
       if (msOf(checkTime) < msOf(item.session.slideTime)) return;
       try {
         const request = { name, etag, checkTime };
-        item.expireTime = (await client.call(method.slideSession, request, { timeoutMs })).expireTime;
+        item.expireTime = (
+          await client.call(method.slideSession, request, { timeoutMs })
+        ).expireTime;
         return;
       } catch (error) {
         if (!(error instanceof HoldfastError && error.code === "UNIMPLEMENTED")) throw error;

@@ -5,6 +5,7 @@ import static org.springframework.security.config.Customizer.withDefaults;
 import dev.holdfast.Holdfast;
 import dev.holdfast.Proof;
 import dev.holdfast.spring.AccountAuthorities;
+import dev.holdfast.spring.Device;
 import dev.holdfast.spring.ExternalSignUp;
 import dev.holdfast.spring.HoldfastLogins;
 import dev.holdfast.spring.HoldfastUser;
@@ -203,6 +204,22 @@ public class Everything {
       } catch (AuthenticationException refused) {
         return refused.getClass().getSimpleName();
       }
+    }
+
+    @GetMapping("/devices/others")
+    String otherDevices(HttpServletRequest in) {
+      return String.join(
+          ",", logins.devices(in).stream().filter(d -> !d.isCurrent()).map(Device::id).toList());
+    }
+
+    @PostMapping("/devices/end")
+    String endDevice(HttpServletRequest in, @RequestParam("id") String id) {
+      return String.valueOf(logins.logOutDevice(in, id));
+    }
+
+    @PostMapping("/devices/others/end")
+    String endOtherDevices(HttpServletRequest in) {
+      return String.valueOf(logins.logOutOtherDevices(in));
     }
 
     @PostMapping("/open/everywhere")

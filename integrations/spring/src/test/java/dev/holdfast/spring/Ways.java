@@ -66,6 +66,7 @@ final class Ways {
     Map.<String, Executable>of(
             "a second factor", this::noWaySkipsASecondFactor,
             "a change of the password", this::aNewPasswordKeepsOnlyThisDevice,
+            "devices", this::aPersonLogsOutTheirOwnDevices,
             "tokens", this::aTokenWorksOnceAndOnlyForItsAddress,
             "issuers", this::onlyASubjectLeadsToAnAccount,
             "other principals", this::theChainAdmitsNoOtherPrincipal,
@@ -166,6 +167,21 @@ final class Ways {
     assertEquals(in(id), site.device().logIn(id, "s").who());
     assertEquals("changed", laptop.post("/password", "old=correct+horses&next=another"));
     assertEquals(in(id), laptop.who());
+  }
+
+  private void aPersonLogsOutTheirOwnDevices() throws Exception {
+    String id = person(Way.PASSWORD);
+    Site.Device laptop = logIn(Way.PASSWORD, id);
+    Site.Device phone = logIn(Way.PASSWORD, id);
+    String end = "id=" + laptop.get("/devices/others");
+    Site.Device tablet = logIn(Way.PASSWORD, id);
+    assertEquals("false", logIn(Way.PASSWORD, "ada").post("/devices/end", end));
+    assertEquals("status 403", logIn(Way.TARGET_OF_A_SWITCH, id).post("/devices/end", end));
+    assertEquals(in(id), phone.who());
+    assertEquals("true", laptop.post("/devices/end", end));
+    assertEquals(List.of(OUT, in(id)), List.of(phone.who(), tablet.who()));
+    assertEquals("true", laptop.post("/devices/others/end", ""));
+    assertEquals(List.of(in(id), OUT), List.of(laptop.who(), tablet.who()));
   }
 
   private void aTokenWorksOnceAndOnlyForItsAddress() throws Exception {
