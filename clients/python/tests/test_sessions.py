@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
@@ -209,8 +210,8 @@ def test_devices_are_listed_rotated_and_ended(holdfast: Client) -> None:
     assert web.end_others(second)
     assert [one.id for one in web.list("ada")] == [ids[1]]
     assert holdfast.sessions("app").check(other) is None
-    for malformed in (5, ["a"], {}, b"\xff"):
-        assert web.check(malformed, slide=True) is None
+    malformed: list[Any] = [5, ["a"], {}, b"\xff"]
+    assert not any(web.check(token, slide=True) for token in malformed)
 
 
 def test_a_sliding_check_seldom_writes(holdfast: Client, holdfast_config: Config) -> None:
