@@ -48,8 +48,8 @@ export type {
   BeginOptions,
   BegunSession,
   CheckedSession,
-  ListedSession,
   CheckOptions,
+  ListedSession,
   Sessions,
 } from "./sessions.js";
 export {
