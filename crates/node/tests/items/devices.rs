@@ -327,7 +327,7 @@ async fn each_session_expires_by_its_own_deadline_without_a_pass() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_input_names_its_field() {
+async fn a_bad_setting_names_its_field() {
     let (_cluster, api) = world(1, json!({})).await;
     for (rules, field) in [
         (declared(json!({ "ttlMax": "19s" })), "default_ttl"),
@@ -342,6 +342,11 @@ async fn bad_input_names_its_field() {
         let refused = api.try_rule(REALM, "collections", rules).await.unwrap_err();
         assert!(refused.violations[0].field.ends_with(field), "{refused:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bad_call_names_its_field() {
+    let (_cluster, api) = world(1, json!({})).await;
     api.put(ANN, "notes/a", 1).await;
     let (now, nobody) = ("2020-01-01T00:00:00Z", format!("{REALM}/accounts/-"));
     let unstamped = json!([{ "collection": "sessions", "key": "a", "json": "1", "isLogin": true }]);

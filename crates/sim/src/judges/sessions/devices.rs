@@ -4,7 +4,7 @@
 //!
 //! - A session keeps its ID and its start through rotations, and ends at most [`ABSOLUTE_MS`] after
 //!   that start.
-//! - It lasts at most [`IDLE_MS`] after the last check that has slid it, however late the slide
+//! - It lasts at most the idle timeout after the last check that slid it, however late the slide
 //!   arrives.
 //! - It lasts as long as an answer has promised, unless it is ended, or [`LIMIT`] newer logins
 //!   evict it. No account has more sessions than that.
@@ -19,9 +19,7 @@
 use super::still_valid;
 use crate::history::{DeviceFact, SessionEvent, SessionFact, Ticket};
 
-/// The idle timeout of these sessions, in milliseconds.
-pub(crate) const IDLE_MS: u64 = 2_500;
-/// Their absolute timeout.
+/// The absolute timeout of these sessions, in milliseconds.
 pub(crate) const ABSOLUTE_MS: u64 = 5_000;
 /// The most sessions of one account.
 pub(crate) const LIMIT: usize = 3;

@@ -7,9 +7,12 @@ use holdfast_client::{ClientError, Outcome, v1};
 
 use super::{ABSENT, Service};
 use crate::history::{DeviceFact, Ends, SessionEvent, SessionFact, Ticket};
-use crate::judges::sessions::devices::{ABSOLUTE_MS, IDLE_MS, LIMIT};
+use crate::judges::sessions::devices::{ABSOLUTE_MS, LIMIT};
 use crate::trace;
 use crate::workload::convert::duration;
+
+/// The idle timeout of these sessions, in milliseconds.
+const IDLE_MS: u64 = 2_500;
 
 /// The collection.
 pub(crate) const DEVICES: &str = "devices";
