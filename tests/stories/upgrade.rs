@@ -117,10 +117,11 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), S
             rp_id: "example.com".to_owned(),
             ..Default::default()
         }),
-        4 | 6 => {
+        4 | 6 | 7 => {
             let rules = match level {
                 4 => "upgraded --secret false",
-                _ => "upgraded_sessions --sessions --default-ttl 30m",
+                6 => "upgraded_sessions --sessions --default-ttl 30m",
+                _ => "limited_sessions --sessions --idle-timeout 30m --absolute-timeout 8h",
             };
             let set = format!("collection set {rules} --output json");
             let set: Vec<&str> = set.split(' ').collect();
