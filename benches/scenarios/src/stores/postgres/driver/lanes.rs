@@ -1,25 +1,23 @@
-//! Gives the concurrent calls of all clients one statement and one commit, as Holdfast's
+//! Gives the concurrent writes of all clients one statement and one commit, as Holdfast's
 //! libraries give them one request.
 //!
 //! A lane has a connection and one statement under way. A row always takes the same lane, so no two
 //! statements wait for each other's locks.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use holdfast_bench::{Class, Failure};
 use tokio::sync::{mpsc, oneshot};
-use tokio_postgres::{Client, Error, Row, Statement};
+use tokio_postgres::{Client, Error, Statement};
 
 use super::failure;
 
 /// The most writes in one statement.
 const WRITES_MAX: usize = 256;
 
-/// A write, or a check of a session, of which one statement can make many.
+/// A write of which one statement can make many.
 pub(super) trait Write: Send + Sync + Sized + 'static {
-    /// It returns a row for each call that has found its own. That begins with the position of the
-    /// call, counted from 1.
+    /// It returns the position of each write that has found its row, counted from 1.
     const STATEMENT: &str;
 
     /// Names the row that it locks.
@@ -29,10 +27,10 @@ pub(super) trait Write: Send + Sync + Sized + 'static {
         client: &Client,
         statement: &Statement,
         writes: &[Self],
-    ) -> impl Future<Output = Result<Vec<Row>, Error>> + Send;
+    ) -> impl Future<Output = Result<Vec<tokio_postgres::Row>, Error>> + Send;
 }
 
-type Waiting<W> = (W, oneshot::Sender<Result<Option<Row>, Failure>>);
+type Waiting<W> = (W, oneshot::Sender<Result<bool, Failure>>);
 
 /// The lanes of one kind of write.
 pub(super) struct Lanes<W>(Vec<mpsc::UnboundedSender<Waiting<W>>>);
@@ -50,8 +48,8 @@ impl<W: Write> Lanes<W> {
         Ok(Lanes(lanes))
     }
 
-    /// Returns the statement's row for this call, once it is committed.
-    pub(super) async fn write(&self, write: W) -> Result<Option<Row>, Failure> {
+    /// Returns whether the write has found its row, once it is committed.
+    pub(super) async fn write(&self, write: W) -> Result<bool, Failure> {
         let ended = || Failure::new(Class::Other, "a lane has ended");
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(write.row());
         let (reply, replied) = oneshot::channel();
@@ -70,15 +68,14 @@ async fn serve<W: Write>(
     while queue.recv_many(&mut waiting, WRITES_MAX).await > 0 {
         let (writes, replies): (Vec<W>, Vec<_>) = waiting.drain(..).unzip();
         let rows = W::run(&client, &statement, &writes).await;
-        let by_position = |row: Row| (row.get::<_, i64>(0), row);
-        let mut found: Result<HashMap<_, _>, _> = match rows {
-            Ok(rows) => Ok(rows.into_iter().map(by_position).collect()),
+        let found: Result<Vec<i64>, _> = match rows {
+            Ok(rows) => Ok(rows.iter().map(|row| row.get(0)).collect()),
             Err(error) => Err(failure(&error)),
         };
         for (position, reply) in (1..).zip(replies) {
-            let row = found.as_mut().map(|found| found.remove(&position));
+            let is_found = found.as_ref().map(|found| found.contains(&position));
             // The client may have been stopped.
-            drop(reply.send(row.map_err(|failure| failure.clone())));
+            drop(reply.send(is_found.map_err(Failure::clone)));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Logins and sessions in the equivalent schema, with the table of `settings/schema_sessions.sql`.
 //!
-//! Each call is one statement. Gathered reads are pipelined on the shared connections. Gathered
-//! checks and writes share a statement and a commit ([`super::lanes`]).
+//! Each call is one statement. Gathered reads are pipelined on the shared connections, and gathered
+//! writes share a statement and a commit ([`super::lanes`]).
 
 use std::time::Duration;
 
@@ -70,25 +70,6 @@ impl Write for Completion {
     }
 }
 
-/// Finds the session with this key.
-struct Check(String);
-
-impl Write for Check {
-    const STATEMENT: &str = "SELECT w.position, a.id, a.state, s.value, s.etag, s.expires \
-        FROM unnest($1::text[]) WITH ORDINALITY AS w (key, position) JOIN sessions s USING (key) \
-        JOIN accounts a ON a.id = s.account_id AND a.session_stamp = s.stamp WHERE s.expires > now()";
-
-    fn row(&self) -> &str {
-        &self.0
-    }
-
-    async fn run(client: &Client, statement: &Statement, checks: &[Self]) -> Result<Vec<Row>, Error> {
-        client
-            .query(statement, &[&column(checks, |check| &check.0)])
-            .await
-    }
-}
-
 /// Gives a session that has not ended a later end. Like a slide, it needs no record of its request.
 pub(super) struct Extension {
     key: String,
@@ -122,7 +103,6 @@ pub(super) struct Writers {
     lanes: usize,
     completions: OnceCell<Lanes<Completion>>,
     extensions: OnceCell<Lanes<Extension>>,
-    checks: OnceCell<Lanes<Check>>,
 }
 
 impl Writers {
@@ -132,11 +112,10 @@ impl Writers {
             lanes,
             completions: OnceCell::new(),
             extensions: OnceCell::new(),
-            checks: OnceCell::new(),
         }
     }
 
-    async fn write<W: Write>(&self, lanes: &OnceCell<Lanes<W>>, write: W) -> Result<Option<Row>, Failure> {
+    async fn write<W: Write>(&self, lanes: &OnceCell<Lanes<W>>, write: W) -> Result<bool, Failure> {
         let connect = async || {
             let connections = (0..self.lanes).map(|_| open(&self.primary));
             Lanes::new(futures::future::try_join_all(connections).await?).await
@@ -176,9 +155,7 @@ impl PostgresSession {
             login,
         };
         let is_done = match &self.writers {
-            Some(writers) if write.login.is_gathered => {
-                writers.write(&writers.completions, write).await?.is_some()
-            }
+            Some(writers) if write.login.is_gathered => writers.write(&writers.completions, write).await?,
             _ => self.complete_alone(write).await?,
         };
         match is_done {
@@ -203,10 +180,6 @@ impl PostgresSession {
     }
 
     pub(super) async fn check(&self, key: &str) -> Result<Option<String>, Failure> {
-        if let Some(writers) = &self.writers {
-            let row = writers.write(&writers.checks, Check(key.to_owned())).await?;
-            return Ok(row.map(|row| row.get(1)));
-        }
         let client = &self.shared.client;
         let row = async {
             let statement = self
@@ -225,7 +198,7 @@ impl PostgresSession {
             seconds: lifetime.as_secs_f64(),
         };
         match &self.writers {
-            Some(writers) => Ok(writers.write(&writers.extensions, write).await?.is_some()),
+            Some(writers) => writers.write(&writers.extensions, write).await,
             None => self.extend_alone(write).await,
         }
     }
