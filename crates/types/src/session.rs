@@ -73,7 +73,7 @@ impl Session {
     }
 }
 
-/// The public name of a session. It lets nobody in.
+/// The public name of a session. It cannot be used to authenticate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionId(pub [u8; 12]);
 

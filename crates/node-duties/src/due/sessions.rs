@@ -19,7 +19,7 @@ use super::{ENTRIES_MAX, TOGETHER};
 use crate::runner::{Duty, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, tidying};
 
-/// Visits all sessions that are due now. Those that become due meanwhile wait for the next round,
+/// Removes or postpones each session that is due now. Later deadlines wait for the next round,
 /// so that a busy realm does not hold up the others.
 pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
     let mut pace = Pace::new(calls.writer.items_written());
