@@ -45,6 +45,8 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
         Phase::Serving if shard.founded_again().is_some() => Readiness::SecondCluster,
+        // It still serves reads, but those miss all that has happened in its successor.
+        Phase::Serving if shard.successor().is_some() => Readiness::Replaced,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
         Phase::Serving if has_caught_up && shard.node.config.node.read_replica => Readiness::Ready,

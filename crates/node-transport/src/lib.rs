@@ -172,6 +172,8 @@ pub enum Readiness {
     NoKey,
     /// An earlier cluster has the same id.
     SecondCluster,
+    /// A restore has replaced the cluster, so it takes no writes.
+    Replaced,
     /// The node lacks too much of the log.
     CatchingUp,
     /// The node is about to become a voter.
@@ -192,6 +194,7 @@ impl Readiness {
             Readiness::NoQuorum => "no quorum",
             Readiness::NoKey => "no key",
             Readiness::SecondCluster => "second cluster",
+            Readiness::Replaced => "replaced",
             Readiness::CatchingUp => "catching up",
             Readiness::NoVoteYet => "no vote yet",
             Readiness::Draining => "draining",
