@@ -11,9 +11,13 @@ import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.core.Authentication;
+import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.web.SecurityFilterChain;
 
-/** Says at the start that no chain admits the accounts that release 0.4.0 would have admitted. */
+/**
+ * Says at the start that no chain admits the accounts that release 0.4.0 would have admitted. The
+ * start fails if a chain admits {@link StrayUsers} instead.
+ */
 record WiringWarning(CheckedProviders providers, ListableBeanFactory beans)
     implements SmartInitializingSingleton {
   static final String ADVICE =
@@ -26,11 +30,30 @@ record WiringWarning(CheckedProviders providers, ListableBeanFactory beans)
     // This builds lazy chains.
     if (!beans.getBeansOfType(SecurityFilterChain.class).isEmpty()
         && providers.chains().stream().noneMatch(WiringWarning::admitsAccounts)) {
+      refuseStrayUsers();
       LOG.log(
           Level.WARNING,
           "no filter chain admits an account, unless your own users or checks admit it. "
               + ADVICE
               + ". If it is as you intend, set it to 0.5.0");
+    }
+  }
+
+  /** An application that places accounts or shares users has made its choice under 0.5.0. */
+  private void refuseStrayUsers() {
+    if (providers.shared().placesAccounts()
+        || beans.getBean(HoldfastProperties.class).security().shareUsers() != null) {
+      return;
+    }
+    var stray = new StrayUsers(providers.chains());
+    for (var users : beans.getBeansOfType(UserDetailsService.class).entrySet()) {
+      if (stray.include(users.getValue())) {
+        throw new IllegalStateException(
+            "a filter chain that was not given the bean %s would admit its users, and no account. "
+                    .formatted(users.getKey())
+                + ADVICE
+                + ". If these users are meant for every chain, set it to 0.5.0");
+      }
     }
   }
 

@@ -23,12 +23,12 @@ class ReleasedApplicationsTest extends WithNode {
   private static final String WARNING = "no filter chain admits an account";
   private static final String PROPERTY = "holdfast.security.wiring=0.4.0";
 
-  /** The second column says where the staff log in, and the third what release 0.5.0 does. */
+  /** The second column says where the staff log in, and the third what happens unasked. */
   @ParameterizedTest
   @CsvSource({
     "Plain, , admits",
     "ExplicitBoth, /admin/login, fails",
-    "LeftoverUser, , refuses",
+    "LeftoverUser, , fails",
     "ManagerBean, , admits",
     "ManagerOfAll, , fails",
     "ManagerOfOne, , admits",
@@ -36,10 +36,10 @@ class ReleasedApplicationsTest extends WithNode {
     "OwnSecondFactor, , refuses",
     "RememberMeBean, , decides",
     "RememberMePlaceholder, , refuses",
-    "StaffBean, /admin/login, refuses",
+    "StaffBean, /admin/login, fails",
     "StaffDirectory, /admin/login, refuses",
     "StaffInline, /admin/login, admits",
-    "StaffTable, /admin/login, refuses"
+    "StaffTable, /admin/login, fails"
   })
   void oneOf040GetsItsWiringBackOrIsToldHow(
       String name, String staffLogin, String without, CapturedOutput log) throws Exception {
@@ -63,6 +63,15 @@ class ReleasedApplicationsTest extends WithNode {
       }
       resetPassword("ada");
       assertEquals(OUT, ada.who());
+    }
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"wiring=0.5.0", "share-users=true"})
+  void oneThatMeansItsUsersForEveryChainSaysSo(String setting) throws Exception {
+    Class<?> application = Class.forName("apps.Of040$LeftoverUser");
+    try (Site site = Site.of(application, arguments(List.of("--holdfast.security." + setting)))) {
+      assertEquals("other boss", site.device().post("/login", STAFF));
     }
   }
 
