@@ -13,6 +13,8 @@
   <properties>
     <boot.oldest>3.5.16</boot.oldest>
     <boot.newest>4.2.0</boot.newest>
+    <security.newest>7.2.0</security.newest>
+    <security.jar>${project.build.directory}/spring-security-core-${security.newest}.jar</security.jar>
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <sample>${project.basedir}/../../examples/spring_login</sample>
   </properties>
@@ -175,9 +177,46 @@
 
   <build>
     <plugins>
+      <!-- Maven has only one version of a dependency, and one class needs Spring Security 7. -->
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <executions>
+          <execution>
+            <id>security7</id>
+            <phase>generate-sources</phase>
+            <goals>
+              <goal>copy</goal>
+            </goals>
+            <configuration>
+              <artifactItems>
+                <artifactItem>
+                  <groupId>org.springframework.security</groupId>
+                  <artifactId>spring-security-core</artifactId>
+                  <version>${security.newest}</version>
+                </artifactItem>
+              </artifactItems>
+              <outputDirectory>${project.build.directory}</outputDirectory>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <executions>
+          <execution>
+            <id>security7</id>
+            <phase>process-sources</phase>
+            <goals>
+              <goal>compile</goal>
+            </goals>
+            <configuration>
+              <compileSourceRoots>${project.basedir}/src/security7/java</compileSourceRoots>
+              <compilerArgs combine.children="append">
+                <arg>-classpath</arg>
+                <arg>${security.jar}</arg>
+              </compilerArgs>
+            </configuration>
+          </execution>
           <execution>
             <id>default-compile</id>
             <configuration>

@@ -3,6 +3,7 @@ package apps;
 import static org.springframework.security.config.Customizer.withDefaults;
 
 import dev.holdfast.Holdfast;
+import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
 import dev.holdfast.spring.AccountAuthorities;
 import dev.holdfast.spring.Device;
@@ -14,27 +15,37 @@ import jakarta.servlet.Filter;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Collectors;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.annotation.Order;
 import org.springframework.security.authentication.DisabledException;
 import org.springframework.security.authentication.TestingAuthenticationToken;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.authentication.password.CompromisedPasswordDecision;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.AuthenticationException;
+import org.springframework.security.core.GrantedAuthority;
 import org.springframework.security.core.annotation.AuthenticationPrincipal;
 import org.springframework.security.core.authority.AuthorityUtils;
+import org.springframework.security.core.authority.SimpleGrantedAuthority;
 import org.springframework.security.core.context.SecurityContextHolder;
 import org.springframework.security.core.context.SecurityContextImpl;
 import org.springframework.security.core.userdetails.UserDetailsChecker;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.oauth2.client.OAuth2AuthorizedClient;
 import org.springframework.security.oauth2.client.annotation.RegisteredOAuth2AuthorizedClient;
+import org.springframework.security.oauth2.client.oidc.web.logout.OidcClientInitiatedLogoutSuccessHandler;
+import org.springframework.security.oauth2.client.registration.ClientRegistrationRepository;
 import org.springframework.security.oauth2.core.oidc.user.OidcUser;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.security.web.access.intercept.AuthorizationFilter;
@@ -42,6 +53,7 @@ import org.springframework.security.web.authentication.switchuser.SwitchUserFilt
 import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
@@ -66,11 +78,16 @@ public class Everything {
   SecurityFilterChain office(HttpSecurity http, HoldfastLogins logins) throws Exception {
     SwitchUserFilter switching = logins.switchUserFilter("ROLE_ADMIN");
     switching.setSwitchUserUrl("/admin/switch");
+    http.authorizeHttpRequests(r -> r.requestMatchers("/admin/full").fullyAuthenticated());
     return Main.office(http).addFilterAfter(switching, AuthorizationFilter.class).build();
   }
 
   @Bean
-  SecurityFilterChain shop(HttpSecurity http, HoldfastLogins logins, Holdfast client)
+  SecurityFilterChain shop(
+      HttpSecurity http,
+      HoldfastLogins logins,
+      Holdfast client,
+      ClientRegistrationRepository issuers)
       throws Exception {
     ExternalSignUp signUp =
         (issuer, subject, claims) -> {
@@ -90,7 +107,10 @@ public class Everything {
           }
           rest.doFilter(request, response);
         };
+    http.authorizeHttpRequests(r -> r.requestMatchers("/full").fullyAuthenticated());
     return Main.customers(http)
+        .logout(
+            out -> out.logoutSuccessHandler(new OidcClientInitiatedLogoutSuccessHandler(issuers)))
         .oauth2Login(withDefaults())
         .addFilterAfter(logins.switchUserFilter("ROLE_ADMIN"), AuthorizationFilter.class)
         .addFilterBefore(foreign, AuthorizationFilter.class)
@@ -154,6 +174,36 @@ public class Everything {
     return "code?";
   }
 
+  /** Spring Security 7 reads the time of a factor only from its own class. */
+  @GetMapping("/open/authorities")
+  String authoritiesOf(Authentication login) {
+    return login.getAuthorities().stream()
+        .filter(
+            one ->
+                !one.getAuthority().startsWith("FACTOR_")
+                    || one.getClass().getSimpleName().equals("FactorGrantedAuthority"))
+        .map(GrantedAuthority::getAuthority)
+        .sorted()
+        .collect(Collectors.joining(" "));
+  }
+
+  @GetMapping("/open/principal")
+  String principal(@AuthenticationPrincipal HoldfastUser user) {
+    return user.getAuthorities().toString();
+  }
+
+  /** Adds an authority to the login, in one of Spring's usual tokens or in another. */
+  @PostMapping("/sudo")
+  void sudo(Authentication login, HttpServletRequest in) {
+    List<GrantedAuthority> all = new ArrayList<>(login.getAuthorities());
+    all.add(new SimpleGrantedAuthority("SUDO"));
+    Authentication next =
+        in.getParameter("other") == null
+            ? UsernamePasswordAuthenticationToken.authenticated(login.getPrincipal(), null, all)
+            : new TestingAuthenticationToken(login.getPrincipal(), null, all);
+    in.getSession().setAttribute("SPRING_SECURITY_CONTEXT", new SecurityContextImpl(next));
+  }
+
   @GetMapping("/refresh")
   String refresh(
       @RegisteredOAuth2AuthorizedClient("town") OAuth2AuthorizedClient client,
@@ -174,6 +224,24 @@ public class Everything {
       logins
           .pending(in)
           .ifPresent(login -> logins.admit(login, Proof.totp(login.totps().get(0), step), in, out));
+    }
+
+    /** Checks a wrong code. Only some applications record that. */
+    @RequestMapping("/open/wrong-code")
+    String wrongCode(HttpServletRequest in) {
+      Optional<LoginRecord> login = logins.pending(in).flatMap(first -> logins.pending(in));
+      if (in.getParameter("recorded") != null) {
+        login.ifPresent(found -> client.logins().failed(found.accountId(), "totp"));
+      }
+      return login.isPresent() ? "wrong" : "over";
+    }
+
+    /** Stands for a login by passkey, which needs no first factor. */
+    @PostMapping("/open/alone")
+    void alone(HttpServletRequest in, HttpServletResponse out) {
+      LoginRecord login = client.logins().findById(in.getParameter("id")).orElseThrow();
+      long step = Long.parseLong(in.getParameter("step"));
+      logins.admit(login, Proof.totp(login.totps().get(0), step), in, out);
     }
 
     @PostMapping("/open/json")

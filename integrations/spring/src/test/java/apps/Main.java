@@ -39,7 +39,7 @@ public class Main {
         User.withUsername("boss").password("{noop}quiet").roles("ADMIN").build());
   }
 
-  @GetMapping({"/", "/admin/"})
+  @GetMapping({"/", "/admin/", "/full", "/admin/full"})
   String who(Authentication login) {
     return (login.getPrincipal() instanceof HoldfastUser ? "account " : "other ") + login.getName();
   }

@@ -7,6 +7,9 @@ import org.springframework.security.core.GrantedAuthority;
 /** A bean that says what a person may do. Without one, everybody has {@code ROLE_USER}. */
 @FunctionalInterface
 public interface AccountAuthorities {
-  /** Runs at each login. Trust only attributes that the person cannot edit. */
+  /**
+   * Runs once in each request that has a login, so it must be fast. Trust only attributes that the
+   * person cannot edit.
+   */
   Collection<? extends GrantedAuthority> of(Account account);
 }

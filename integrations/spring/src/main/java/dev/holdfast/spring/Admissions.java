@@ -20,12 +20,15 @@ record Admissions(
     Holdfast holdfast,
     HoldfastProperties properties,
     LoginChecks checks,
-    AccountAuthorities authorities,
+    PresentAuthorities authorities,
     List<UserDetailsChecker> checkers) {
   /** Records a successful login of this account. */
   interface Success {
     LoginOutcome record(String accountId);
   }
+
+  /** A principal, and the method of its last factor, such as {@code totp}. */
+  record Admitted(HoldfastUser user, String method) {}
 
   /** Reads records with all that a principal needs. */
   Logins logins() {
@@ -45,16 +48,17 @@ record Admissions(
    *
    * @throws PendingLogin.Needed if the account has a second factor, and the chain a page for it
    */
-  Optional<HoldfastUser> afterFirstFactor(LoginRecord login, Success success, boolean hasPage) {
+  Optional<HoldfastUser> afterFirstFactor(
+      LoginRecord login, String method, Success success, boolean hasPage) {
     if (!login.isActive()) {
       return Optional.empty();
     }
     HoldfastUser user = principalOf(login);
     if (!LoginChecks.hasSecondFactor(login)) {
-      return recorded(user, success);
+      return recorded(user, success).map(Admitted::user);
     }
     if (hasPage) {
-      throw new PendingLogin.Needed(login);
+      throw new PendingLogin.Needed(login, method);
     }
     LoginChecks.refuse(login, "it has a second factor, and the chain lacks secondFactor(path)");
     return Optional.empty();
@@ -65,10 +69,10 @@ record Admissions(
     return checks.decide(
         () ->
             unchanged(checked.accountId(), checked.sessionStamp())
-                .flatMap(now -> afterFirstFactor(now, success, hasPage)));
+                .flatMap(now -> afterFirstFactor(now, method, success, hasPage)));
   }
 
-  HoldfastUser afterAllFactors(LoginRecord checked, Proof proof) {
+  Admitted afterAllFactors(LoginRecord checked, Proof proof) {
     Success success = id -> holdfast.logins().succeeded(id, proof);
     return checks.decide(
         () ->
@@ -97,7 +101,12 @@ record Admissions(
     return user;
   }
 
-  private static Optional<HoldfastUser> recorded(HoldfastUser user, Success success) {
-    return success.record(user.getUsername()).isActive() ? Optional.of(user) : Optional.empty();
+  private static Optional<Admitted> recorded(HoldfastUser user, Success success) {
+    LoginOutcome outcome = success.record(user.getUsername());
+    if (!outcome.isActive()) {
+      return Optional.empty();
+    }
+    CurrentRequest.get().hasAdmitted = true;
+    return Optional.of(new Admitted(user, outcome.activity().lastSuccessMethod()));
   }
 }

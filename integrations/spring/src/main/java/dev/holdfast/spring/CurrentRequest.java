@@ -2,6 +2,8 @@ package dev.holdfast.spring;
 
 import dev.holdfast.HoldfastException;
 import io.grpc.Status.Code;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -14,6 +16,14 @@ final class CurrentRequest {
   /** The IDs of its sessions, by their keys. The cluster has only the keys. */
   final Map<String, String> sessionIds = new ConcurrentHashMap<>();
 
+  /** Null outside a request. */
+  volatile HttpServletRequest request;
+
+  volatile HttpServletResponse response;
+
+  /** Whether an account has logged in. */
+  volatile boolean hasAdmitted;
+
   private final Map<Class<?>, Object> parts = new ConcurrentHashMap<>();
   private volatile HoldfastException outage;
 
@@ -22,11 +32,16 @@ final class CurrentRequest {
     return Objects.requireNonNullElseGet(OF_THREAD.get(), CurrentRequest::new);
   }
 
-  /** A missing or expired token counts, because its renewal ends that. A missing role does not. */
+  /**
+   * A missing or expired token counts, because its renewal ends that. A missing role does not. A
+   * cluster that a restore has replaced counts, because the application is about to leave it.
+   */
   static boolean isOutage(Throwable failure) {
     return failure instanceof HoldfastException.Unavailable
         || failure instanceof HoldfastException.OutcomeUnknown
-        || failure instanceof HoldfastException denied && denied.code() == Code.UNAUTHENTICATED;
+        || failure instanceof HoldfastException refused
+            && (refused.code() == Code.UNAUTHENTICATED
+                || refused.reason().equals("CLUSTER_REPLACED"));
   }
 
   /** The request's only object of this class. */

@@ -6,8 +6,8 @@ import org.springframework.session.Session;
 /**
  * One of the sessions of the person who is logged in.
  *
- * @param id for {@link HoldfastLogins#logOutDevice}. It outlasts a change of the session's ID, and
- *     lets nobody in
+ * @param id for {@link HoldfastLogins#logOutDevice}. It stays the same when the session gets a new
+ *     ID. It does not work as a cookie, so a page may show it
  * @param isCurrent whether it is the session of this request
  * @param session has its attributes, such as a name that the application has given the device
  */

@@ -31,7 +31,6 @@ import org.springframework.security.web.authentication.RememberMeServices;
 import org.springframework.security.web.authentication.logout.LogoutFilter;
 import org.springframework.security.web.authentication.ott.RedirectOneTimeTokenGenerationSuccessHandler;
 import org.springframework.security.web.authentication.rememberme.AbstractRememberMeServices;
-import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
 import org.springframework.util.ClassUtils;
 
 /**
@@ -54,7 +53,7 @@ public final class HoldfastConfigurer
   private final Admissions admissions;
   private final Set<String> ignored = new HashSet<>();
   private AuthenticationProvider passwords;
-  private Duration remembered;
+  private RememberMeParameter remembered;
   private String secondFactorPage;
   private boolean hasOauth2;
   private boolean hasTokens;
@@ -63,15 +62,16 @@ public final class HoldfastConfigurer
     this.admissions = admissions;
   }
 
-  /** A login with the parameter {@code remember-me} gets a session with this timeout. */
+  /**
+   * A login with the parameter {@code remember-me} gets a session with this timeout. Once its
+   * browser has closed, or been idle for the usual timeout, it is not {@code fullyAuthenticated}.
+   */
   public HoldfastConfigurer rememberMe(Duration timeout) {
     if (timeout.toSeconds() < 1 || timeout.compareTo(HoldfastSession.TTL_MAX) > 0) {
       throw new IllegalArgumentException("rememberMe takes one second to ten years");
     }
-    remembered = timeout;
-    var services = new SpringSessionRememberMeServices();
-    services.setValiditySeconds((int) timeout.toSeconds());
-    return set(http -> http.rememberMe(me -> me.rememberMeServices(services)));
+    remembered = new RememberMeParameter(timeout);
+    return set(http -> http.rememberMe(me -> me.rememberMeServices(remembered)));
   }
 
   /**
@@ -189,8 +189,9 @@ public final class HoldfastConfigurer
             && !hasOwnPage(OneTimeTokenLoginConfigurer.class),
         "two login pages: add http.oneTimeTokenLogin(o -> o.loginPage(...))");
     SecurityContextHolderStrategy contexts = getSecurityContextHolderStrategy();
+    ChainFilter.Tokens tokens = hasOauth2 ? ExternalLogins.tokensOf(http) : null;
     http.addFilterAfter(
-        new ChainFilter(http, contexts, remembered, secondFactorPage), LogoutFilter.class);
+        new ChainFilter(http, contexts, remembered, secondFactorPage, tokens), LogoutFilter.class);
     // The first lets Spring treat a stranger as any visitor. The second comes after own filters.
     http.addFilterBefore(new AccountsOnlyFilter(contexts), AnonymousAuthenticationFilter.class);
     http.addFilterBefore(new AccountsOnlyFilter(contexts), AuthorizationFilter.class);
@@ -198,6 +199,10 @@ public final class HoldfastConfigurer
 
   boolean ignores(String beanName) {
     return ignored.contains(beanName);
+  }
+
+  boolean remembersFor(Duration timeout) {
+    return remembered != null && remembered.timeout().toSeconds() == timeout.toSeconds();
   }
 
   Optional<String> secondFactorPage() {

@@ -20,7 +20,6 @@ import org.springframework.security.access.AccessDeniedException;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
-import org.springframework.security.authentication.event.AuthenticationSuccessEvent;
 import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.authority.AuthorityUtils;
@@ -93,16 +92,18 @@ public final class HoldfastLogins implements ApplicationContextAware {
    * As with a password, after a first factor that the application has checked itself.
    *
    * @param login the record as it was read before that check
-   * @param method what the account's activity shows, such as {@code sign_up}
+   * @param method what the account's activity shows, such as {@code sign_up}. Under Spring Security
+   *     7, that login has the authority {@code FACTOR_SIGN_UP}
    */
   public boolean logIn(
       LoginRecord login, String method, HttpServletRequest request, HttpServletResponse response) {
     ChainFilter chain = ChainFilter.of(request);
     return chain.logIn(
-        () ->
-            announced(
-                admissions.get().afterOwnFirstFactor(login, method, chain.hasSecondFactorPage()),
-                request),
+        () -> {
+          HoldfastUser user =
+              admissions.get().afterOwnFirstFactor(login, method, chain.hasSecondFactorPage());
+          return chain.complete(new Admissions.Admitted(user, method), request, response);
+        },
         request,
         response);
   }
@@ -110,17 +111,18 @@ public final class HoldfastLogins implements ApplicationContextAware {
   /**
    * The account whose login in this session waits for its second factor. That lasts five minutes,
    * and ends with the account's sessions.
+   *
+   * <p>It also ends after five tries. Each request that calls this method is one, unless it has a
+   * safe method such as GET. So call it before each check of a code.
    */
   public Optional<LoginRecord> pending(HttpServletRequest request) {
     return PendingLogin.of(request)
-        .flatMap(
-            login ->
-                CurrentRequest.get()
-                    .call(() -> admissions.get().unchanged(login.accountId(), login.stamp())));
+        .flatMap(login -> CurrentRequest.get().call(() -> recordOf(login, request)));
   }
 
   /**
    * Ends a login after its last factor, and uses up the proof. It asks for no further factor.
+   * The login keeps what the account's pending login has shown, such as its identity at an issuer.
    *
    * @param login the record of {@link #pending}, or the one against which a passkey was checked
    * @throws AuthenticationException if the proof is used, the account's sessions have ended since
@@ -128,11 +130,11 @@ public final class HoldfastLogins implements ApplicationContextAware {
    */
   public void admit(
       LoginRecord login, Proof proof, HttpServletRequest request, HttpServletResponse response) {
-    ChainFilter.of(request)
-        .logIn(
-            () -> announced(admissions.get().afterAllFactors(login, proof), request),
-            request,
-            response);
+    ChainFilter chain = ChainFilter.of(request);
+    chain.logIn(
+        () -> chain.complete(admissions.get().afterAllFactors(login, proof), request, response),
+        request,
+        response);
   }
 
   /**
@@ -143,7 +145,8 @@ public final class HoldfastLogins implements ApplicationContextAware {
    *     leaked
    */
   public void changePassword(HttpServletRequest request, String oldPassword, String newPassword) {
-    ChainFilter chain = ChainFilter.of(request);
+    // This fails outside a chain for accounts.
+    ChainFilter.of(request);
     HoldfastUser user = ownLogin(request, "a change of the password");
     if (!StringUtils.hasLength(oldPassword) || !StringUtils.hasLength(newPassword)) {
       throw new BadCredentialsException("A password is empty");
@@ -161,7 +164,7 @@ public final class HoldfastLogins implements ApplicationContextAware {
     }
     if (session != null) {
       // Whoever knew the old password may also have a copy of this cookie.
-      chain.renewCookie(request);
+      request.changeSessionId();
     }
   }
 
@@ -208,7 +211,7 @@ public final class HoldfastLogins implements ApplicationContextAware {
    * Spring's filter with which a person who has this authority acts as another account. Add it to a
    * chain after the {@code AuthorizationFilter}. A post to {@code /login/impersonate} has the
    * account's ID as {@code username}. It redirects to {@code /}, unless it gets another success
-   * handler. The session then ends with either person.
+   * handler. The session then ends with either person, or when the first loses an authority.
    */
   public SwitchUserFilter switchUserFilter(String authority) {
     var filter = new SwitchUserFilter();
@@ -235,6 +238,10 @@ public final class HoldfastLogins implements ApplicationContextAware {
     return chains;
   }
 
+  PresentAuthorities authorities() {
+    return admissions.get().authorities();
+  }
+
   private Sessions sessions() {
     return holdfast.sessions(admissions.get().properties().session().collection());
   }
@@ -249,13 +256,15 @@ public final class HoldfastLogins implements ApplicationContextAware {
     throw new AccessDeniedException(act + " needs the person's own login");
   }
 
-  /** A manager publishes this event for the logins that it checks. */
-  private Authentication announced(HoldfastUser user, HttpServletRequest request) {
-    var login =
-        UsernamePasswordAuthenticationToken.authenticated(user, null, user.getAuthorities());
-    login.setDetails(new WebAuthenticationDetails(request));
-    beans.publishEvent(new AuthenticationSuccessEvent(login));
-    return login;
+  private Optional<LoginRecord> recordOf(PendingLogin login, HttpServletRequest request) {
+    Admissions all = admissions.get();
+    var tries = new CodeTries(new SessionCollections(holdfast, all.properties().session()));
+    Optional<LoginRecord> found = all.unchanged(login.accountId(), login.stamp());
+    if (found.isPresent() && !tries.allow(login, found.get(), request)) {
+      PendingLogin.remove(request);
+      return Optional.empty();
+    }
+    return found;
   }
 
   private Admissions findBeans() {
@@ -270,9 +279,10 @@ public final class HoldfastLogins implements ApplicationContextAware {
         holdfast,
         properties,
         checks,
-        beans
-            .getBeanProvider(AccountAuthorities.class)
-            .getIfAvailable(() -> account -> AuthorityUtils.createAuthorityList("ROLE_USER")),
+        new PresentAuthorities(
+            beans
+                .getBeanProvider(AccountAuthorities.class)
+                .getIfAvailable(() -> PresentAuthorities.EVERYBODY)),
         beans.getBeanProvider(UserDetailsChecker.class).orderedStream().toList());
   }
 }

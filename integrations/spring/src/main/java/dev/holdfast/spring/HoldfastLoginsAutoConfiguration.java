@@ -14,6 +14,7 @@ import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
+import org.springframework.core.env.Environment;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
@@ -50,7 +51,8 @@ public class HoldfastLoginsAutoConfiguration {
     }
     var collections = new SessionCollections(logins.client(), properties.session());
     Duration timeout = SessionFilters.timeout(beans.getEnvironment());
-    var sessions = new HoldfastSessions(collections, timeout, beans.getClassLoader());
+    var sessions =
+        new HoldfastSessions(collections, logins::authorities, timeout, beans.getClassLoader());
     collections.check(HoldfastSession.ttl(sessions.createSession()));
     return sessions;
   }
@@ -83,12 +85,18 @@ public class HoldfastLoginsAutoConfiguration {
 
   @Configuration(proxyBeanMethods = false)
   static class SpringSession extends SpringHttpSessionConfiguration {
+    private final RememberedLogins remembered;
+
+    SpringSession(HoldfastLogins logins, Environment environment) {
+      remembered = new RememberedLogins(new FreshCookie(environment), logins.chains());
+    }
+
     @Bean
     @Override
     public <S extends Session>
         SessionRepositoryFilter<? extends Session> springSessionRepositoryFilter(
             @Qualifier("holdfastSessions") SessionRepository<S> all) {
-      return super.springSessionRepositoryFilter(new RequestSessions<>(all));
+      return super.springSessionRepositoryFilter(new RequestSessions<>(all, remembered));
     }
   }
 

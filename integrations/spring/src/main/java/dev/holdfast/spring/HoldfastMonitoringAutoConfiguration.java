@@ -5,8 +5,10 @@ import dev.holdfast.HoldfastException;
 import io.micrometer.core.instrument.binder.MeterBinder;
 import io.micrometer.tracing.TraceContext;
 import io.micrometer.tracing.Tracer;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.UUID;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.actuate.health.Health;
 import org.springframework.boot.actuate.health.HealthIndicator;
@@ -20,18 +22,40 @@ import org.springframework.context.annotation.Configuration;
 /** Health, meters and traces, each if the application has the library for it. */
 @AutoConfiguration(after = HoldfastAutoConfiguration.class)
 public class HoldfastMonitoringAutoConfiguration {
+  private static final System.Logger LOG =
+      System.getLogger(HoldfastMonitoringAutoConfiguration.class.getName());
   private static final String HEALTH = "management.health.holdfast.enabled";
   private static final Duration HEALTH_TIMEOUT = Duration.ofSeconds(3);
 
   /** The read needs a quorum, the realm and a role. The account need not exist. */
   private static Optional<String> trouble(
-      Holdfast holdfast, ObjectProvider<SessionHealth> sessions) {
+      Holdfast holdfast, HoldfastProperties properties, ObjectProvider<SessionHealth> sessions) {
     try {
       Holdfast client = holdfast.withTimeout(HEALTH_TIMEOUT);
       client.accounts().get("health-check");
+      if (properties.security().enabled() || properties.session().enabled()) {
+        tryChange(client);
+      }
       return Optional.ofNullable(sessions.getIfAvailable()).flatMap(all -> all.trouble(client));
     } catch (HoldfastException failed) {
       return Optional.of(failed.getMessage());
+    }
+  }
+
+  /**
+   * A cluster that a restore has replaced still serves reads, and refuses only changes. This one
+   * changes nothing, because its account does not exist.
+   */
+  private static void tryChange(Holdfast client) {
+    try {
+      client.logins().failed("health-check-" + UUID.randomUUID(), "health_check");
+    } catch (HoldfastException refused) {
+      if (CurrentRequest.isOutage(refused)) {
+        throw refused;
+      }
+      if (!(refused instanceof HoldfastException.NotFound)) {
+        LOG.log(Level.WARNING, "cannot check that the cluster takes changes: " + refused);
+      }
     }
   }
 
@@ -41,9 +65,9 @@ public class HoldfastMonitoringAutoConfiguration {
   static class Boot3Health {
     @Bean
     HealthIndicator holdfastHealthIndicator(
-        Holdfast holdfast, ObjectProvider<SessionHealth> sessions) {
+        Holdfast holdfast, HoldfastProperties properties, ObjectProvider<SessionHealth> sessions) {
       return () ->
-          trouble(holdfast, sessions)
+          trouble(holdfast, properties, sessions)
               .map(why -> Health.down().withDetail("error", why))
               .orElseGet(Health::up)
               .build();
@@ -57,10 +81,11 @@ public class HoldfastMonitoringAutoConfiguration {
   static class Boot4Health {
     @Bean
     org.springframework.boot.health.contributor.HealthIndicator holdfastHealthIndicator(
-        Holdfast holdfast, ObjectProvider<SessionHealth> sessions) {
+        Holdfast holdfast, HoldfastProperties properties, ObjectProvider<SessionHealth> sessions) {
       return () -> {
         var health = org.springframework.boot.health.contributor.Health.up();
-        trouble(holdfast, sessions).ifPresent(why -> health.down().withDetail("error", why));
+        trouble(holdfast, properties, sessions)
+            .ifPresent(why -> health.down().withDetail("error", why));
         return health.build();
       };
     }

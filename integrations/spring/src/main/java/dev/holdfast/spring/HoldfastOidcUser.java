@@ -41,6 +41,11 @@ final class HoldfastOidcUser extends HoldfastOAuth2User implements OidcUser {
   }
 
   @Override
+  HoldfastUser withClaimsFor(HoldfastUser user) {
+    return new HoldfastOidcUser(user, this);
+  }
+
+  @Override
   public Map<String, Object> getClaims() {
     return getAttributes();
   }

@@ -3,7 +3,9 @@ package dev.holdfast.spring;
 import dev.holdfast.HoldfastException;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.HashMap;
 import java.util.HashSet;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import org.springframework.session.MapSession;
@@ -34,6 +36,10 @@ public final class HoldfastSession implements Session {
 
   private final MapSession values;
   private final Set<String> changed = new HashSet<>();
+
+  /** What this request sees in the place of stored attributes. */
+  private final Map<String, Object> shown = new HashMap<>();
+
   private boolean hasNewInterval;
   private boolean hasNewRevision;
   private Stored stored;
@@ -65,6 +71,16 @@ public final class HoldfastSession implements Session {
   /** Null until the first save. */
   synchronized Stored stored() {
     return stored;
+  }
+
+  /** What a save stores. */
+  Session values() {
+    return values;
+  }
+
+  /** Replaces an attribute for this request alone. */
+  synchronized void show(String name, Object value) {
+    shown.put(name, value);
   }
 
   synchronized boolean isChanged() {
@@ -155,8 +171,9 @@ public final class HoldfastSession implements Session {
   }
 
   @Override
+  @SuppressWarnings("unchecked")
   public synchronized <T> T getAttribute(String name) {
-    return values.getAttribute(name);
+    return (T) shown.getOrDefault(name, values.getAttribute(name));
   }
 
   @Override
@@ -166,6 +183,7 @@ public final class HoldfastSession implements Session {
 
   @Override
   public synchronized void setAttribute(String name, Object value) {
+    shown.remove(name);
     if (value != null || values.getAttribute(name) != null) {
       changed.add(name);
       values.setAttribute(name, value);

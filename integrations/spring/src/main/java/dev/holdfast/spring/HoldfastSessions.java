@@ -5,7 +5,6 @@ import dev.holdfast.Item;
 import dev.holdfast.Items;
 import dev.holdfast.Transaction;
 import dev.holdfast.spring.HoldfastSession.Stored;
-import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.Instant;
@@ -16,20 +15,16 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.stream.Stream;
+import java.util.function.Supplier;
 import org.springframework.session.FindByIndexNameSessionRepository;
 import org.springframework.session.MapSession;
 
 /**
- * Keeps the sessions of {@link HoldfastLogins}. The store ends those of accounts, so what one read
- * finds is valid.
+ * Keeps the sessions of {@link HoldfastLogins}. {@link SessionReads} finds and checks them.
  *
  * <p>An item belongs to the account that has logged in, or else to the realm. Only the first save
  * or a login creates it, with the principal's stamp. Every other save needs the item's etag, so
  * none brings back a session that has ended.
- *
- * <p>A restore ends no item of the realm, but it makes a cluster with a new ID. So a login in such
- * an item counts only in the cluster that has stored it.
  */
 final class HoldfastSessions implements FindByIndexNameSessionRepository<HoldfastSession> {
   /** The reasons that mean that the account's sessions have ended since the stamp was read. */
@@ -42,6 +37,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
 
   private final SessionCollections collections;
   private final SessionCodec codec;
+  private final SessionReads reads;
   private final Duration timeout;
 
   /** The longest lifetime that the collection accepts, and when to read that again. */
@@ -49,15 +45,21 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
 
   private volatile Limit limit = new Limit(HoldfastSession.TTL_MAX, Instant.MAX);
 
-  HoldfastSessions(SessionCollections collections, Duration timeout, ClassLoader loader) {
+  HoldfastSessions(
+      SessionCollections collections,
+      Supplier<PresentAuthorities> authorities,
+      Duration timeout,
+      ClassLoader loader) {
     this.collections = collections;
     this.timeout = HoldfastSession.unlimitedIfZero(timeout);
     codec = new SessionCodec(collections.properties().allowedClasses(), loader);
+    reads = new SessionReads(collections, codec, authorities);
   }
 
   @Override
   public HoldfastSession createSession() {
-    MapSession values = new MapSession();
+    MapSession values = new MapSession(SessionKeys.newId(CurrentRequest.get().hasAdmitted));
+    SessionReads.hintInNewIds(values);
     values.setMaxInactiveInterval(timeout);
     return new HoldfastSession(values, null);
   }
@@ -67,7 +69,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     CurrentRequest request = CurrentRequest.get();
     String key = SessionKeys.of(id);
     request.sessionIds.putIfAbsent(key, id);
-    return request.call(() -> find(id, key));
+    return request.call(() -> reads.find(id, key));
   }
 
   /**
@@ -100,55 +102,6 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     }
   }
 
-  private HoldfastSession find(String id, String key) {
-    SessionCollections.Found found = collections.find(key).orElse(null);
-    if (found == null) {
-      return null;
-    }
-    SessionCodec.Decoded decoded;
-    try {
-      decoded = codec.decode(id, found.data());
-    } catch (IOException unreadable) {
-      LOG.log(Level.WARNING, "cannot read a session of " + found.owner() + ": " + unreadable);
-      return null;
-    }
-    MapSession values = decoded.values();
-    if (found.owner().equals(REALM)
-        && SessionLogins.allOf(values).findAny().isPresent()
-        && decoded.revision() != collections.clusterMark()) {
-      return null;
-    }
-    List<HoldfastUser> users =
-        SessionLogins.allOf(values)
-            .flatMap(login -> Stream.of(login, SessionLogins.originOf(login)).distinct())
-            .flatMap(login -> SessionLogins.userOf(login).stream())
-            .toList();
-    if (!users.stream().allMatch(user -> isValid(user, found.owner()))) {
-      return null;
-    }
-    users.forEach(user -> user.isConfirmed = true);
-    values.setLastAccessedTime(found.time());
-    var principal = SessionLogins.nameOf(values);
-    var stored = new Stored(found.owner(), key, found.etag(), found.time(), 0, principal);
-    var session = new HoldfastSession(values, stored);
-    session.setSlide(found.slide());
-    return session;
-  }
-
-  /** The item confirms its owner. Any other account, as after a switch of users, needs a read. */
-  private boolean isValid(HoldfastUser user, String owner) {
-    // The released wiring has made the principals without a stamp.
-    return user.stamp() != null
-        && (user.getUsername().equals(owner)
-            || collections
-                .holdfast()
-                .logins()
-                .only()
-                .findById(user.getUsername())
-                .filter(now -> now.sessionStamp().equals(user.stamp()))
-                .isPresent());
-  }
-
   private Map<String, HoldfastSession> list(String principal) {
     String index = SessionKeys.indexOf(principal);
     Set<String> keys = new LinkedHashSet<>();
@@ -166,7 +119,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     Map<String, HoldfastSession> all = new HashMap<>();
     for (String key : keys) {
       String id = CurrentRequest.get().sessionIds.getOrDefault(key, SessionKeys.HANDLE + key);
-      HoldfastSession session = find(id, key);
+      HoldfastSession session = reads.find(id, key);
       if (session != null && session.stored().principal().equals(Optional.of(principal))) {
         all.put(id, session);
       }
@@ -188,7 +141,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
           throw refused;
         }
       }
-      if (!session.catchUp(find(session.getId(), session.stored().key()))) {
+      if (!session.catchUp(reads.find(session.getId(), session.stored().key()))) {
         break;
       }
     }
@@ -206,7 +159,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
   }
 
   private byte[] encode(HoldfastSession session) {
-    return codec.encode(session, collections.clusterMark());
+    return codec.encode(session.values(), collections.clusterMark());
   }
 
   /** An operator may set an absolute timeout at any time, and a longer lifetime is then refused. */
@@ -249,10 +202,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     Stored old = session.stored();
     String key = SessionKeys.of(session.getId());
     boolean keepsKey = old != null && old.key().equals(key);
-    Optional<HoldfastUser> person =
-        SessionLogins.allOf(session)
-            .flatMap(login -> SessionLogins.userOf(SessionLogins.originOf(login)).stream())
-            .findFirst();
+    Optional<HoldfastUser> person = SessionLogins.peopleOf(session).findFirst();
     // Without a new login, no change of the principal takes a session out of its account's reach.
     String owner = person.map(HoldfastUser::getUsername).orElse(keepsKey ? old.owner() : REALM);
     boolean keepsOwner = old != null && old.owner().equals(owner);

@@ -1,12 +1,22 @@
 package dev.holdfast.spring;
 
 import java.util.Collection;
+import java.util.Optional;
+import org.springframework.security.authentication.AbstractAuthenticationToken;
+import org.springframework.security.authentication.RememberMeAuthenticationToken;
+import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.core.Authentication;
 import org.springframework.security.core.GrantedAuthority;
 import org.springframework.security.core.userdetails.User;
 
 /** A person who has logged in. The user name is the account's ID, which never changes. */
 public class HoldfastUser extends User {
   private static final long serialVersionUID = 1;
+
+  /** No provider checks the key of a {@code RememberMeAuthenticationToken} from a session. */
+  static final String KEY = "holdfast";
+
+  private static final String ONE_TIME_TOKENS = "org.springframework.security.authentication.ott";
 
   private final String displayName;
 
@@ -18,6 +28,12 @@ public class HoldfastUser extends User {
 
   /** The released wiring stores this in place of a stamp. */
   volatile String passwordVersion;
+
+  /**
+   * Signs the {@link FreshCookie} of a remembered login. Empty for any other login, and null if
+   * release 0.6.0 has stored this.
+   */
+  volatile String cookieKey = "";
 
   HoldfastUser(
       String id,
@@ -32,6 +48,7 @@ public class HoldfastUser extends User {
   HoldfastUser(HoldfastUser original, Collection<? extends GrantedAuthority> authorities) {
     this(original.getUsername(), original.displayName, authorities, original.stamp);
     passwordVersion = original.passwordVersion;
+    cookieKey = original.cookieKey;
   }
 
   /** The account's display name at the time of the login. */
@@ -41,5 +58,37 @@ public class HoldfastUser extends User {
 
   String stamp() {
     return stamp;
+  }
+
+  final HoldfastUser with(Collection<? extends GrantedAuthority> authorities) {
+    return withClaimsFor(new HoldfastUser(this, authorities));
+  }
+
+  /** That user, with what an issuer has said about this one. */
+  HoldfastUser withClaimsFor(HoldfastUser user) {
+    return user;
+  }
+
+  /** A login of this user in the place of another. Empty if the class of that one is unknown. */
+  final Optional<Authentication> loginLike(
+      Authentication other, Collection<GrantedAuthority> authorities) {
+    AbstractAuthenticationToken login = tokenLike(other, authorities);
+    if (login != null) {
+      login.setDetails(other.getDetails());
+    }
+    return Optional.ofNullable(login);
+  }
+
+  AbstractAuthenticationToken tokenLike(
+      Authentication other, Collection<GrantedAuthority> authorities) {
+    Class<?> type = other.getClass();
+    if (type == RememberMeAuthenticationToken.class) {
+      return new RememberMeAuthenticationToken(KEY, this, authorities);
+    }
+    // Spring Security 6 and 7 have different classes for a login by a one-time token.
+    return type == UsernamePasswordAuthenticationToken.class
+            || type.getPackageName().equals(ONE_TIME_TOKENS)
+        ? UsernamePasswordAuthenticationToken.authenticated(this, null, authorities)
+        : null;
   }
 }

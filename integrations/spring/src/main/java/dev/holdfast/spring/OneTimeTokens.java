@@ -39,6 +39,7 @@ record OneTimeTokens(
     implements OneTimeTokenService, AuthenticationProvider {
   private static final System.Logger LOG = System.getLogger(OneTimeTokens.class.getName());
   private static final String PREFIX = "token/";
+  private static final String METHOD = "one_time_token";
   private static final Base64.Encoder BASE64 = Base64.getUrlEncoder().withoutPadding();
   private static final StringKeyGenerator SECRETS = new Base64StringKeyGenerator(BASE64);
 
@@ -129,7 +130,8 @@ record OneTimeTokens(
             now ->
                 admissions.afterFirstFactor(
                     now,
-                    id -> holdfast.logins().succeeded(id, "one_time_token"),
+                    METHOD,
+                    id -> holdfast.logins().succeeded(id, METHOD),
                     hasSecondFactorPage.getAsBoolean()));
   }
 

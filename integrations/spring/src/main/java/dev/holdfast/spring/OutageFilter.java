@@ -6,6 +6,7 @@ import jakarta.servlet.FilterChain;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.ServletRequest;
 import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
@@ -25,6 +26,8 @@ final class OutageFilter implements Filter {
             ? earlier
             : new CurrentRequest();
     request.setAttribute(ATTRIBUTE, current);
+    current.request = (HttpServletRequest) request;
+    current.response = (HttpServletResponse) response;
     // Spring turns a login that it could not check into 401.
     if (request.getDispatcherType() == DispatcherType.ERROR && current.hasMetOutage()) {
       refuse((HttpServletResponse) response);

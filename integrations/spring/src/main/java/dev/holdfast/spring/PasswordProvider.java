@@ -64,6 +64,7 @@ final class PasswordProvider extends AbstractUserDetailsAuthenticationProvider {
       user =
           admissions.afterFirstFactor(
               login,
+              "password",
               id -> admissions.holdfast().logins().succeeded(id, proof),
               hasSecondFactorPage);
     } catch (PendingLogin.Needed needed) {

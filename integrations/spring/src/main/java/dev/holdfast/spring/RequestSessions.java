@@ -11,7 +11,7 @@ import org.springframework.session.SessionRepository;
  * that is made from the item's key, which is no secret. And it reads a session once for each
  * request, although the filter asks again after each save.
  */
-record RequestSessions<S extends Session>(SessionRepository<S> all)
+record RequestSessions<S extends Session>(SessionRepository<S> all, RememberedLogins remembered)
     implements SessionRepository<S> {
   private static final class Read {
     final Map<String, Optional<Session>> byId = new ConcurrentHashMap<>();
@@ -23,8 +23,7 @@ record RequestSessions<S extends Session>(SessionRepository<S> all)
     if (id.startsWith(SessionKeys.HANDLE)) {
       return null;
     }
-    return (S)
-        read().computeIfAbsent(id, asked -> Optional.ofNullable(all.findById(asked))).orElse(null);
+    return (S) read().computeIfAbsent(id, this::find).orElse(null);
   }
 
   @Override
@@ -34,6 +33,7 @@ record RequestSessions<S extends Session>(SessionRepository<S> all)
 
   @Override
   public void save(S session) {
+    remembered.beforeSave(session);
     all.save(session);
   }
 
@@ -41,6 +41,14 @@ record RequestSessions<S extends Session>(SessionRepository<S> all)
   public void deleteById(String id) {
     read().clear();
     all.deleteById(id);
+  }
+
+  private Optional<Session> find(String id) {
+    Session session = all.findById(id);
+    if (session != null) {
+      remembered.afterRead((HoldfastSession) session);
+    }
+    return Optional.ofNullable(session);
   }
 
   private static Map<String, Optional<Session>> read() {

@@ -1,12 +1,17 @@
 package dev.holdfast.spring;
 
+import com.google.protobuf.Timestamp;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Items;
+import dev.holdfast.Values;
+import dev.holdfast.v1.Account;
 import dev.holdfast.v1.BatchGetItemsRequest;
 import dev.holdfast.v1.Collection;
 import dev.holdfast.v1.CollectionOwner;
+import dev.holdfast.v1.Item;
 import dev.holdfast.v1.ItemServiceGrpc;
+import dev.holdfast.v1.LookupItemRequest;
 import io.grpc.Status;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
@@ -29,10 +34,25 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
 
   private static final System.Logger LOG = System.getLogger(SessionCollections.class.getName());
 
-  /** A stored session. {@code slide} is null unless the store can slide it. */
-  record Found(String owner, byte[] data, String etag, Instant time, Slide slide) {
+  /**
+   * A stored session.
+   *
+   * @param slide null unless the store can slide it
+   * @param account that of the owner, or null if it was not read
+   */
+  record Found(String owner, byte[] data, String etag, Instant time, Slide slide, Account account) {
     Found(String owner, byte[] data, String etag, Instant time) {
-      this(owner, data, etag, time, null);
+      this(owner, data, etag, time, null, null);
+    }
+
+    Found(Item item, Timestamp checkTime, Account account) {
+      this(
+          idIn(item.getName()),
+          item.getData().toByteArray(),
+          item.getEtag(),
+          Values.instant(item.getUpdateTime()),
+          Slide.of(item, checkTime),
+          account);
     }
   }
 
@@ -69,15 +89,24 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
     var response = holdfast.call(ItemServiceGrpc.getBatchGetItemsMethod(), request.build());
     return response.getItemsList().stream()
         .findFirst()
+        .map(item -> new Found(item, response.getCheckTime(), null));
+  }
+
+  /** Reads only the collection for accounts. The same read can return the owner's account. */
+  Optional<Found> lookUp(String key, boolean withAccount) {
+    var request = LookupItemRequest.newBuilder().setParent(holdfast.realmName());
+    request.setCollection(properties.collection()).setKey(key);
+    if (withAccount) {
+      request.getReadMaskBuilder().addPaths("*");
+    }
+    return holdfast
+        .find(ItemServiceGrpc.getLookupItemMethod(), request.build())
         .map(
-            item ->
+            found ->
                 new Found(
-                    idIn(item.getName()),
-                    item.getData().toByteArray(),
-                    item.getEtag(),
-                    Instant.ofEpochSecond(
-                        item.getUpdateTime().getSeconds(), item.getUpdateTime().getNanos()),
-                    Slide.of(item, response.getCheckTime())));
+                    found.getItem(),
+                    found.getCheckTime(),
+                    found.hasAccount() ? found.getAccount() : null));
   }
 
   /** Reads again after deleting, because a login may have moved the item in between. */

@@ -42,6 +42,24 @@ class SessionFilters {
         .orElse(MapSession.DEFAULT_MAX_INACTIVE_INTERVAL);
   }
 
+  static Cookie cookieSettings(Environment environment) {
+    return Binder.get(environment).bindOrCreate("server.servlet.session.cookie", Cookie.class);
+  }
+
+  /** A cookie with these settings that ends with the browser. */
+  static DefaultCookieSerializer cookieLike(Cookie given) {
+    var cookie = new DefaultCookieSerializer();
+    Optional.ofNullable(given.getName()).ifPresent(cookie::setCookieName);
+    Optional.ofNullable(given.getDomain()).ifPresent(cookie::setDomainName);
+    Optional.ofNullable(given.getPath()).ifPresent(cookie::setCookiePath);
+    Optional.ofNullable(given.getHttpOnly()).ifPresent(cookie::setUseHttpOnlyCookie);
+    Optional.ofNullable(given.getSecure()).ifPresent(cookie::setUseSecureCookie);
+    Optional.ofNullable(given.getPartitioned()).ifPresent(cookie::setPartitioned);
+    Optional.ofNullable(given.getSameSite())
+        .ifPresent(rule -> cookie.setSameSite(rule.attributeValue()));
+    return cookie;
+  }
+
   private static Optional<Duration> seconds(Environment environment, String name) {
     return Optional.ofNullable(environment.getProperty(name))
         .map(text -> DurationStyle.detectAndParse(text, ChronoUnit.SECONDS));
@@ -62,17 +80,8 @@ class SessionFilters {
     @Bean
     @ConditionalOnMissingBean
     CookieSerializer holdfastCookieSerializer(Environment environment) {
-      Cookie given =
-          Binder.get(environment).bindOrCreate("server.servlet.session.cookie", Cookie.class);
-      var cookie = new DefaultCookieSerializer();
-      Optional.ofNullable(given.getName()).ifPresent(cookie::setCookieName);
-      Optional.ofNullable(given.getDomain()).ifPresent(cookie::setDomainName);
-      Optional.ofNullable(given.getPath()).ifPresent(cookie::setCookiePath);
-      Optional.ofNullable(given.getHttpOnly()).ifPresent(cookie::setUseHttpOnlyCookie);
-      Optional.ofNullable(given.getSecure()).ifPresent(cookie::setUseSecureCookie);
-      Optional.ofNullable(given.getPartitioned()).ifPresent(cookie::setPartitioned);
-      Optional.ofNullable(given.getSameSite())
-          .ifPresent(rule -> cookie.setSameSite(rule.attributeValue()));
+      Cookie given = cookieSettings(environment);
+      DefaultCookieSerializer cookie = cookieLike(given);
       Optional.ofNullable(given.getMaxAge())
           .ifPresent(age -> cookie.setCookieMaxAge(Math.toIntExact(age.toSeconds())));
       cookie.setRememberMeRequestAttribute(SpringSessionRememberMeServices.REMEMBER_ME_LOGIN_ATTR);

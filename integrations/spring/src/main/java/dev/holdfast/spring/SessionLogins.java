@@ -1,7 +1,8 @@
 package dev.holdfast.spring;
 
-import java.util.Objects;
+import java.util.Map;
 import java.util.Optional;
+import java.util.TreeMap;
 import java.util.stream.Stream;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.GrantedAuthority;
@@ -25,14 +26,25 @@ final class SessionLogins {
         : Optional.empty();
   }
 
-  /** Also those that a filter chain keeps under a name of its own. */
+  /** Those with a login, by their attributes. A filter chain may use a name of its own. */
+  static Map<String, SecurityContext> contextsOf(Session session) {
+    Map<String, SecurityContext> all = new TreeMap<>();
+    for (String name : session.getAttributeNames()) {
+      if (session.getAttribute(name) instanceof SecurityContext context
+          && context.getAuthentication() != null) {
+        all.put(name, context);
+      }
+    }
+    return all;
+  }
+
   static Stream<Authentication> allOf(Session session) {
-    return session.getAttributeNames().stream()
-        .sorted()
-        .<Object>map(session::getAttribute)
-        .filter(SecurityContext.class::isInstance)
-        .map(context -> ((SecurityContext) context).getAuthentication())
-        .filter(Objects::nonNull);
+    return contextsOf(session).values().stream().map(SecurityContext::getAuthentication);
+  }
+
+  /** The accounts that have logged in, without those to which somebody has switched. */
+  static Stream<HoldfastUser> peopleOf(Session session) {
+    return allOf(session).flatMap(login -> userOf(originOf(login)).stream());
   }
 
   static Optional<String> nameOf(Session session) {

@@ -26,4 +26,10 @@ public @interface WithHoldfastUser {
 
   /** The authorities, such as {@code ROLE_USER}. */
   String[] authorities() default "ROLE_USER";
+
+  /**
+   * Whether to create the account before the test, unless it exists. A page that reads the account
+   * or stores something in the session needs that. It needs a {@link HoldfastLogins} bean.
+   */
+  boolean createAccount() default false;
 }

@@ -37,6 +37,7 @@ final class Issuer implements AutoCloseable {
   Issuer() throws IOException, JOSEException {
     server.createContext("/keys", call -> answer(call, keys.toString()));
     server.createContext("/token", call -> answer(call, tokens(call)));
+    server.createContext("/end", call -> answer(call, call.getRequestURI().getQuery()));
     server.createContext(
         "/user",
         call -> answer(call, "{\"id\": \"%s\", \"email\": \"%s\"}".formatted(subject, email)));
@@ -100,7 +101,8 @@ final class Issuer implements AutoCloseable {
   private String description() {
     return """
         {"issuer": "%1$s", "authorization_endpoint": "%1$s/auth", "token_endpoint": "%1$s/token",
-         "jwks_uri": "%1$s/keys", "subject_types_supported": ["public"]}
+         "jwks_uri": "%1$s/keys", "end_session_endpoint": "%1$s/end",
+         "subject_types_supported": ["public"]}
         """
         .formatted(address);
   }

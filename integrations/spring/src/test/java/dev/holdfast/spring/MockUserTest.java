@@ -15,6 +15,7 @@ import org.springframework.boot.testcontainers.service.connection.ServiceConnect
 import org.springframework.context.annotation.Bean;
 import org.springframework.mock.web.MockHttpServletResponse;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.test.context.TestSecurityContextHolder;
 import org.springframework.security.test.context.support.WithMockUser;
 import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.test.context.DynamicPropertyRegistry;
@@ -59,6 +60,17 @@ class MockUserTest {
   @WithHoldfastUser("mia")
   void aMadeUpAccountIsLoggedIn() throws Exception {
     assertEquals("account mia", home().getContentAsString());
+  }
+
+  @Test
+  @WithHoldfastUser(value = "zoe", displayName = "Zoe", createAccount = true)
+  void onRequestItsAccountExists(@Autowired Holdfast client) throws Exception {
+    assertEquals("account zoe", home().getContentAsString());
+    assertEquals("Zoe", client.accounts().get("zoe").orElseThrow().getDisplayName());
+    var login = TestSecurityContextHolder.getContext().getAuthentication();
+    assertEquals(
+        client.logins().findById("zoe").orElseThrow().sessionStamp(),
+        ((HoldfastUser) login.getPrincipal()).stamp());
   }
 
   @Test

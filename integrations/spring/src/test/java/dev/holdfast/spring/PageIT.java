@@ -4,6 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.holdfast.Factor;
 import dev.holdfast.testing.Processes;
 import dev.holdfast.v1.Account;
 import java.io.IOException;
@@ -31,16 +32,44 @@ class PageIT extends WithNode {
       package apps;
       import dev.holdfast.*;
       import dev.holdfast.spring.*;
+      import jakarta.servlet.http.*;
       import java.time.Duration;
-      import org.springframework.beans.factory.annotation.Value;
+      import java.util.OptionalLong;
+      import org.springframework.beans.factory.annotation.*;
       import org.springframework.context.annotation.*;
       import org.springframework.core.annotation.Order;
       import org.springframework.security.config.Customizer;
       import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+      import org.springframework.security.core.authority.AuthorityUtils;
       import org.springframework.security.core.userdetails.User;
       import org.springframework.security.provisioning.InMemoryUserDetailsManager;
       import org.springframework.security.web.SecurityFilterChain;
+      import org.springframework.stereotype.Controller;
+      import org.springframework.web.bind.annotation.PostMapping;
       """;
+
+  /** What the page leaves to the reader of its examples for roles and codes. */
+  private static final String CAREFUL =
+      """
+      @Import({Roles.class, CodePage.class})
+      class Careful {
+        @Bean HoldfastLogins logins(Holdfast client) { return new HoldfastLogins(client); }
+
+        @Bean CodePage.Checker checker() {
+          long step = System.currentTimeMillis() / 30_000;
+          return (app, code) -> code.equals("right") ? OptionalLong.of(step) : OptionalLong.empty();
+        }
+
+        @Bean SecurityFilterChain shop(HttpSecurity http, HoldfastLogins logins) throws Exception {
+          return http.with(logins.configurer(), h -> h.secondFactor("/code"))
+              .authorizeHttpRequests(r -> r.requestMatchers("/code", "/error").permitAll()
+                  .requestMatchers("/admin/").hasRole("ADMIN").anyRequest().hasRole("USER"))
+              .formLogin(Customizer.withDefaults())
+              .build();
+        }
+      }
+      """;
+
   private static final String OAUTH2 =
       """
       <dependency>
@@ -103,6 +132,23 @@ class PageIT extends WithNode {
 
   @ParameterizedTest
   @MethodSource("versions")
+  void thePagesRolesAndCodesWork(String version) throws Exception {
+    holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
+    String withoutOauth2 = classPath(version).replaceAll(":[^:]*(oauth2|nimbus)[^:]*", "");
+    try (Site site = start(withoutOauth2, "apps.Careful", withLogins(List.of()))) {
+      Site.Device ada = site.device().logIn("ada", "");
+      ada.post("/code", "code=wrong");
+      assertEquals(Site.OUT, ada.who());
+      assertEquals("account ada", ada.post("/code", "code=right"));
+      assertEquals(Site.OUT, site.device().logIn("ada", "").post("/code", "code=right"));
+      assertEquals("status 403", ada.get("/admin/"));
+      holdfast.accounts().update("ada", draft -> draft.set("admin", true));
+      assertEquals("account ada", ada.get("/admin/"));
+    }
+  }
+
+  @ParameterizedTest
+  @MethodSource("versions")
   void anOwnLoginPageWorksWithEachWay(String version) throws Exception {
     resetPassword("ada");
     holdfast.accounts().update("ada", draft -> draft.external(issuer.address, "1815"));
@@ -119,7 +165,7 @@ class PageIT extends WithNode {
   @TestFactory
   Stream<DynamicTest> noCellAdmitsUnderTheNewestBootAfterAotProcessing() throws Exception {
     Site site = processed(versions()[1], "apps.Everything", withLogins(issuer.arguments()));
-    return new Ways(this, site, issuer).all();
+    return new Ways(this, site, issuer).all(true);
   }
 
   @Test
@@ -194,10 +240,11 @@ class PageIT extends WithNode {
             "dependency:build-classpath"));
     Path sources = project.resolve("sources");
     FileSystemUtils.copyRecursively(Path.of("src/test/java/apps"), sources);
-    for (String name : List.of("Customers", "Staff", "Social")) {
+    for (String name : List.of("Customers", "Staff", "Social", "Roles", "CodePage")) {
       String block = Processes.block(PAGE, "java", "class " + name + " ");
       Files.writeString(sources.resolve(name + ".java"), IMPORTS + block);
     }
+    Files.writeString(sources.resolve("Careful.java"), IMPORTS + CAREFUL);
     Path classes = project.resolve("classes");
     String path = classes + ":" + Files.readString(jars).strip();
     compile(path, classes, sources);

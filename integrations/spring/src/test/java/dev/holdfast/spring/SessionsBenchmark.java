@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.springframework.security.config.Customizer.withDefaults;
 
 import dev.holdfast.Holdfast;
+import dev.holdfast.Values;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.testing.Cluster;
 import dev.holdfast.testing.Postgres;
@@ -22,18 +23,21 @@ import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.LongAdder;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.context.annotation.Bean;
 import org.springframework.security.config.annotation.web.builders.HttpSecurity;
+import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetailsService;
 import org.springframework.security.web.SecurityFilterChain;
 
 /**
  * Requests with a session from 64 connections: on the starter, and on Spring Session JDBC with
- * PostgreSQL. Each store has one node, has its data in memory, and syncs each write. The two take
- * turns. It runs only if it is named.
+ * PostgreSQL. The starter also runs with roles that each request takes from the account. Each store
+ * has one node, has its data in memory, and syncs each write. The ways take turns. It runs only if
+ * it is named.
  */
 class SessionsBenchmark {
   private static final int CONNECTIONS = 64;
@@ -42,6 +46,8 @@ class SessionsBenchmark {
   private static final int ROUNDS = Integer.getInteger("rounds", 5);
   private static final int WARM_UPS = Integer.getInteger("warmups", 6);
   private static final String KEEP_ALIVE = "--server.tomcat.max-keep-alive-requests=-1";
+
+  private static final LongAdder READS = new LongAdder();
 
   private record Way(String name, Site site, Process server, List<byte[]> requests) {}
 
@@ -69,14 +75,31 @@ class SessionsBenchmark {
     SecurityFilterChain shop(HttpSecurity http, HoldfastLogins logins) throws Exception {
       return new OnJdbc().shop(http.with(logins.configurer(), withDefaults()));
     }
+
+    /** A slide is the only write that these requests can cause. */
+    @Bean
+    SettingsCustomizer counting() {
+      return settings ->
+          settings.onAttempt(
+              attempt -> READS.add(attempt.method().endsWith("/SlideSession") ? 0 : 1));
+    }
+  }
+
+  static class WithRoles extends OnHoldfast {
+    @Bean
+    AccountAuthorities roles() {
+      return account ->
+          AuthorityUtils.createAuthorityList("ROLE_" + Values.of(account).get("role"));
+    }
   }
 
   @Test
   void requests(@TempDir Path directory) throws Exception {
     try (var processes = new Processes(directory)) {
-      List<Way> ways = List.of(onHoldfast(processes), onJdbc(processes));
+      List<Way> ways = new ArrayList<>(onHoldfast(processes));
+      ways.add(onJdbc(processes));
       System.out.println(
-          "| round | way | requests per second | JVM's CPU, us | server's CPU, us |");
+          "| round | way | requests per second | JVM's CPU, us | server's CPU, us | reads |");
       for (int round = 1 - WARM_UPS; round <= ROUNDS; round++) {
         for (Way way : ways) {
           measure(round < 1 ? "warm-up" : Integer.toString(round), way);
@@ -86,7 +109,7 @@ class SessionsBenchmark {
     }
   }
 
-  private static Way onHoldfast(Processes processes) throws Exception {
+  private static List<Way> onHoldfast(Processes processes) throws Exception {
     var cluster = new Cluster(processes, 1, Cluster.With.ROOT_KEY);
     for (String line : Processes.block(WithNode.PAGE, "sh", "collection set").split("\n")) {
       cluster.command(line.replace("holdfast ", "").split(" "));
@@ -95,14 +118,18 @@ class SessionsBenchmark {
       String hash = Passwords.hash(WithNode.PASSWORD);
       for (int at = 0; at < SESSIONS; at++) {
         String id = "p" + at;
-        client.accounts().create(id, draft -> draft.email(id + "@example.com"));
+        client.accounts().create(id, draft -> draft.email(id + "@example.com").set("role", "USER"));
         client.credentials().setPassword(id, hash);
       }
     }
-    Site site =
-        Site.of(
-            OnHoldfast.class, List.of("--holdfast.endpoints=" + cluster.endpoints(), KEEP_ALIVE));
-    return new Way("starter", site, cluster.nodes().get(0), loggedIn(site));
+    var arguments = List.of("--holdfast.endpoints=" + cluster.endpoints(), KEEP_ALIVE);
+    Site plain = Site.of(OnHoldfast.class, arguments);
+    Site withRoles = Site.of(WithRoles.class, arguments);
+    List<byte[]> requests = loggedIn(plain);
+    Process node = cluster.nodes().get(0);
+    return List.of(
+        new Way("starter", plain, node, requests),
+        new Way("starter with roles", withRoles, node, requests));
   }
 
   private static Way onJdbc(Processes processes) throws Exception {
@@ -138,16 +165,18 @@ class SessionsBenchmark {
     long serverNs = Processes.cpuNs(Processes.family(way.server()));
     long beginNs = System.nanoTime();
     var count = new AtomicInteger();
+    READS.reset();
     WithNode.atOnce(
         Collections.nCopies(CONNECTIONS, way),
         same -> ask(way, count, beginNs + TimeUnit.SECONDS.toNanos(SECONDS)));
     System.out.printf(
-        "| %s | %s | %.0f | %.1f | %.1f |%n",
+        "| %s | %s | %.0f | %.1f | %.1f | %s |%n",
         round,
         way.name(),
         count.get() * 1e9 / (System.nanoTime() - beginNs),
         (Processes.cpuNs(jvm) - jvmNs) / 1e3 / count.get(),
-        (Processes.cpuNs(Processes.family(way.server())) - serverNs) / 1e3 / count.get());
+        (Processes.cpuNs(Processes.family(way.server())) - serverNs) / 1e3 / count.get(),
+        READS.sum() == 0 ? "" : "%.3f".formatted(READS.doubleValue() / count.get()));
   }
 
   /** An HTTP client would take as much CPU time as the application. */

@@ -106,6 +106,14 @@ record Site(String address, Runnable stop) implements AutoCloseable {
       return other;
     }
 
+    /** This browser after a restart, which drops the cookies without an expiry. */
+    Device restarted() {
+      var other = new Device();
+      other.cookies.putAll(cookies);
+      other.cookies.values().removeIf(cookie -> cookie.getMaxAge() < 0);
+      return other;
+    }
+
     private HttpRequest.Builder to(String path) {
       return HttpRequest.newBuilder(URI.create(address).resolve(path))
           .header("Accept", "text/html,*/*");

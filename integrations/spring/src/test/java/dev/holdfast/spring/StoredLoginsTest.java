@@ -180,6 +180,7 @@ class StoredLoginsTest extends WithNode {
     var properties = new HoldfastProperties.Sessions(true, collection, "", false, List.of());
     return new HoldfastSessions(
         new SessionCollections(client, properties),
+        () -> new PresentAuthorities(PresentAuthorities.EVERYBODY),
         Duration.ofHours(1),
         getClass().getClassLoader());
   }

@@ -28,7 +28,7 @@ final class Ways {
   private static final String OUT = Site.OUT;
   private static final String STAFF = "username=boss&password=quiet";
 
-  private enum Way {
+  enum Way {
     PASSWORD,
     REMEMBERED,
     CONTROLLER,
@@ -55,8 +55,10 @@ final class Ways {
     holdfast = test.holdfast;
   }
 
-  Stream<DynamicTest> all() {
-    List<DynamicTest> all = new ArrayList<>();
+  /** {@code namesFactors}: the application has Spring Security 7. */
+  Stream<DynamicTest> all(boolean namesFactors) {
+    // These come first, because a later test turns the lockout on.
+    List<DynamicTest> all = new ArrayList<>(new Rights(this, holdfast, site, namesFactors).all());
     for (Way way : Way.values()) {
       for (Loss loss : Loss.values()) {
         all.add(DynamicTest.dynamicTest(way + " and " + loss, () -> noCellAdmits(way, loss)));
@@ -70,7 +72,6 @@ final class Ways {
             "tokens", this::aTokenWorksOnceAndOnlyForItsAddress,
             "issuers", this::onlyASubjectLeadsToAnAccount,
             "other principals", this::theChainAdmitsNoOtherPrincipal,
-            "reads", this::aRequestMakesOneRead,
             "lists", this::aListedSessionIsNoCookie,
             "the lockout", this::aLockoutEndsNoSession)
         .forEach((name, check) -> all.add(DynamicTest.dynamicTest(name, check)));
@@ -229,17 +230,6 @@ final class Ways {
     assertEquals(OUT, site.device().post("/admin/login", "username=ada@example.com&password=x"));
   }
 
-  private void aRequestMakesOneRead() throws Exception {
-    String id = person(Way.PASSWORD);
-    for (Way way : List.of(Way.PASSWORD, Way.OIDC, Way.TARGET_OF_A_SWITCH)) {
-      Site.Device device = logIn(way, id);
-      device.who();
-      site.device().get("/open/calls");
-      assertEquals(in(id), device.who());
-      assertEquals(way == Way.TARGET_OF_A_SWITCH ? "2" : "1", site.device().get("/open/calls"));
-    }
-  }
-
   private void aListedSessionIsNoCookie() throws Exception {
     String id = person(Way.TOKEN);
     Site.Device device = logIn(Way.TOKEN, id);
@@ -268,7 +258,7 @@ final class Ways {
     assertEquals(in(id), owner.who());
   }
 
-  private String person(Way way) {
+  String person(Way way) {
     String id = "p" + ++people;
     holdfast
         .accounts()
@@ -288,7 +278,7 @@ final class Ways {
     return id;
   }
 
-  private Site.Device logIn(Way way, String id) throws Exception {
+  Site.Device logIn(Way way, String id) throws Exception {
     return begin(way, id).call();
   }
 
@@ -337,11 +327,16 @@ final class Ways {
     return holdfast.logins().findById(id).orElseThrow();
   }
 
-  private static boolean isRemembered(Site.Device device) {
+  /** A time step that no login has used. */
+  long nextStep() {
+    return ++step;
+  }
+
+  static boolean isRemembered(Site.Device device) {
     return device.cookies.get("SESSION").getMaxAge() > 0;
   }
 
-  private static String in(String id) {
+  static String in(String id) {
     return "account " + id;
   }
 }

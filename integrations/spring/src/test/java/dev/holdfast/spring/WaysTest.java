@@ -16,7 +16,7 @@ class WaysTest extends WithNode {
   Stream<DynamicTest> noCellAdmits() throws Exception {
     issuer = new Issuer();
     site = Site.of(Everything.class, withLogins(issuer.arguments()));
-    return new Ways(this, site, issuer).all();
+    return new Ways(this, site, issuer).all(false);
   }
 
   @AfterEach
