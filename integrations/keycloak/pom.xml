@@ -137,7 +137,7 @@
               <!-- The internal classes come from the same server that the tests run. -->
               <compilerArgs combine.children="append">
                 <arg>-classpath</arg>
-                <arg>${compile.classpath}${path.separator}${keycloak.jars}-model-storage-${keycloak.version}.jar${path.separator}${keycloak.jars}-model-storage-private-${keycloak.version}.jar${path.separator}${keycloak.jars}-services-${keycloak.version}.jar</arg>
+                <arg>${compile.classpath}${path.separator}${keycloak.jars}-model-storage-${keycloak.version}.jar${path.separator}${keycloak.jars}-model-storage-private-${keycloak.version}.jar${path.separator}${keycloak.jars}-services-${keycloak.version}.jar${path.separator}${keycloak.home}/lib/lib/main/org.eclipse.microprofile.config.microprofile-config-api-3.1.1.jar</arg>
               </compilerArgs>
             </configuration>
           </execution>

@@ -56,7 +56,7 @@ final class Credentials extends UserCredentialManager {
     super(session, realm, user);
     this.realm = realm;
     this.user = user;
-    vault = new Vault(user.holdfast, user.accountId());
+    vault = new Vault(user.holdfast, user.accountId(), user.stamp);
     logins = new Logins(session, realm, user, vault);
     // The table is read before Holdfast, or else a factor that is moving could be in neither.
     for (String id : user.userIds()) {

@@ -5,6 +5,7 @@ import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.ModelException;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.UserProvider;
+import org.keycloak.models.UserSessionProvider;
 import org.keycloak.partialimport.PartialImportResults;
 import org.keycloak.storage.DatastoreProvider;
 import org.keycloak.storage.ExportImportManager;
@@ -12,16 +13,25 @@ import org.keycloak.storage.datastore.DefaultDatastoreProvider;
 import org.keycloak.storage.datastore.DefaultDatastoreProviderFactory;
 import org.keycloak.storage.datastore.DefaultExportImportManager;
 
-/** Keycloak's own datastore, with {@link Users} in place of its manager of users. */
+/** Keycloak's own datastore, with {@link Users} and {@link StampedSessions}. */
 public final class Datastore extends DefaultDatastoreProviderFactory {
   @Override
   public DatastoreProvider create(KeycloakSession session) {
     return new DefaultDatastoreProvider(this, session) {
       private final Users users = new Users(session);
+      private UserSessionProvider sessions;
 
       @Override
       public UserProvider userStorageManager() {
         return users;
+      }
+
+      @Override
+      public UserSessionProvider userSessions() {
+        if (sessions == null) {
+          sessions = StampedSessions.around(session, super.userSessions());
+        }
+        return sessions;
       }
 
       @Override

@@ -41,6 +41,9 @@ import org.keycloak.storage.StorageId;
  * <p>It first visits all users that have rows, and then follows the change feed. The cursor is in
  * Keycloak's database, so both go back together in a restore. Each server has a follower, and all
  * steps can be repeated. Without the role for the feed, it visits the users once an hour.
+ *
+ * <p>It also checks the sessions of the users that it sees. So clients get their logout without a
+ * request, and a session of an earlier release gets its stamp even if it is idle.
  */
 final class Follower {
   private static final System.Logger LOG = System.getLogger(Follower.class.getName());
@@ -48,6 +51,10 @@ final class Follower {
   private static final Duration SAVE_INTERVAL = Duration.ofSeconds(30);
   private static final Duration VISIT_INTERVAL = Duration.ofHours(1);
   private static final String CURSOR = "cursor";
+
+  /** The note of whether the stamp was obeyed during the last visit. */
+  private static final String STAMPED = "stamped";
+
   private static final Set<ChangeKind> LIFECYCLE =
       Set.of(
           ChangeKind.CHANGE_KIND_PURGED,
@@ -73,6 +80,7 @@ final class Follower {
 
   private volatile Instant followedUntil = Instant.EPOCH;
   private Instant visitDue = Instant.EPOCH;
+  private boolean mayLackStamps;
   private Thread thread;
 
   Follower(KeycloakSessionFactory sessions, ComponentModel model, Holdfast holdfast) {
@@ -144,6 +152,7 @@ final class Follower {
                         request.setCursor(
                             ByteString.copyFrom(
                                 Base64.getDecoder().decode(text.substring(scope.length()))))));
+    inTransaction(rows -> mayLackStamps = !rows.note(rows.ownId(), STAMPED).contains(obeys()));
     try {
       acknowledge(ByteString.EMPTY);
     } catch (HoldfastException error) {
@@ -152,7 +161,7 @@ final class Follower {
       }
       throw error;
     }
-    if (!request.hasCursor()) {
+    if (!request.hasCursor() || mayLackStamps) {
       visitIfDue();
     }
     // After an outage, the follower has to check its component and its registration again.
@@ -167,6 +176,9 @@ final class Follower {
                   scope + Base64.getEncoder().encodeToString(message.getCursor().toByteArray())));
           acknowledge(message.getCursor());
           saveDue = Instant.now().plus(SAVE_INTERVAL);
+        }
+        if (mayLackStamps) {
+          visitIfDue();
         }
       }
     } catch (HoldfastException error) {
@@ -210,8 +222,17 @@ final class Follower {
           rows ->
               changed.stream()
                   .filter(account -> new Sessions(rows, account).areChecked())
-                  .forEach(account -> rows.provider().user(rows.realm(), Optional.of(account))));
+                  .forEach(account -> checkSessions(rows, account)));
     }
+  }
+
+  /** Returns the user, or null. */
+  private HoldfastUser checkSessions(Rows rows, Account account) {
+    HoldfastUser user = rows.provider().user(rows.realm(), Optional.of(account));
+    if (user != null && SessionStamp.isObeyed(model)) {
+      StampedSessions.checkAll(rows.provider().session, rows.realm(), user);
+    }
+    return user;
   }
 
   private static boolean concernsRows(AccountChange change) {
@@ -247,12 +268,28 @@ final class Follower {
                 .filter(id -> !id.equals(rows.ownId()))
                 .map(StorageId::externalId)
                 .forEach(ids::add));
+    mayLackStamps = false;
     // An unknown account keeps its rows, because the settings may name the wrong cluster.
-    ids.forEach(id -> inTransaction(rows -> rows.provider().read(id).ifPresent(rows::reconcile)));
+    ids.forEach(
+        id -> inTransaction(rows -> rows.provider().read(id).ifPresent(one -> visit(rows, one))));
+    if (!mayLackStamps) {
+      inTransaction(rows -> rows.setNote(rows.ownId(), STAMPED, List.of(obeys())));
+    }
     visitDue = Instant.now().plus(VISIT_INTERVAL);
     LOG.log(
         Level.INFO,
         consumer + " has visited the rows of " + ids.size() + " users of " + holdfast.realmName());
+  }
+
+  private void visit(Rows rows, Account account) {
+    rows.reconcile(account);
+    HoldfastUser user = checkSessions(rows, account);
+    // The cluster gives no stamps yet, so the visits go on.
+    mayLackStamps |= user != null && SessionStamp.isObeyed(model) && user.stamp.value().isEmpty();
+  }
+
+  private String obeys() {
+    return Boolean.toString(SessionStamp.isObeyed(model));
   }
 
   private void save(List<String> cursor) {

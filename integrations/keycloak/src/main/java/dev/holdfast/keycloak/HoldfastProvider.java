@@ -1,22 +1,23 @@
 package dev.holdfast.keycloak;
 
+import com.google.protobuf.FieldMask;
 import dev.holdfast.Accounts;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountChange;
-import dev.holdfast.v1.AccountServiceGrpc;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.ChangeServiceGrpc;
-import dev.holdfast.v1.GetAccountRequest;
+import dev.holdfast.v1.CredentialServiceGrpc;
+import dev.holdfast.v1.GetLoginRecordRequest;
+import dev.holdfast.v1.GetLoginRecordResponse;
 import dev.holdfast.v1.IdentifierKind;
 import dev.holdfast.v1.ListAccountChangesRequest;
 import dev.holdfast.v1.ListAccountChangesResponse;
-import dev.holdfast.v1.LookupAccountRequest;
-import dev.holdfast.v1.LookupAccountResponse;
 import java.time.Instant;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -46,6 +47,8 @@ public final class HoldfastProvider
         UserLookupProvider,
         UserQueryMethodsProvider,
         UserRegistrationProvider {
+  private static final FieldMask WHOLE_ACCOUNT = FieldMask.newBuilder().addPaths("*").build();
+
   final KeycloakSession session;
   final ComponentModel model;
   final Holdfast holdfast;
@@ -55,6 +58,9 @@ public final class HoldfastProvider
 
   /** The users of this request by account ID, with their changes that are not stored yet. */
   private final Map<String, HoldfastUser> users = new HashMap<>();
+
+  /** The session stamp that came with each read of an account. */
+  private final Map<Account, String> stamps = new IdentityHashMap<>();
 
   HoldfastProvider(
       KeycloakSession session, ComponentModel model, Holdfast holdfast, Instant followedUntil) {
@@ -155,13 +161,13 @@ public final class HoldfastProvider
       return valid(
           () ->
               Optional.of(
-                  holdfast
-                      .call(
-                          AccountServiceGrpc.getGetAccountMethod(),
-                          GetAccountRequest.newBuilder()
+                  accountOf(
+                      holdfast.call(
+                          CredentialServiceGrpc.getGetLoginRecordMethod(),
+                          GetLoginRecordRequest.newBuilder()
                               .setName(holdfast.accountName(accountId))
-                              .build())
-                      .getAccount()));
+                              .setReadMask(WHOLE_ACCOUNT)
+                              .build()))));
     } catch (HoldfastException error) {
       return switch (error.reason()) {
         case "ACCOUNT_NOT_FOUND" -> Optional.empty();
@@ -174,6 +180,17 @@ public final class HoldfastProvider
         default -> throw error;
       };
     }
+  }
+
+  /** The stamp as of the same moment, if {@link #read} or {@link #owner} returned this object. */
+  Optional<String> stampOf(Account account) {
+    return Optional.ofNullable(stamps.get(account));
+  }
+
+  /** A login record without credentials has no secrets, and is not in the audit log. */
+  private Account accountOf(GetLoginRecordResponse record) {
+    stamps.put(record.getAccount(), record.getSessionStamp());
+    return record.getAccount();
   }
 
   /** The account's changes that have not expired, newest first. */
@@ -232,18 +249,20 @@ public final class HoldfastProvider
 
   /** The account that logs in with this identifier. */
   Optional<Account> owner(IdentifierKind kind, String issuer, String value) {
-    var request = LookupAccountRequest.newBuilder().setParent(holdfast.realmName());
-    request
-        .getIdentifierBuilder()
-        .setKind(kind)
-        .setIssuer(issuer)
-        .setValue(value)
-        .setLoginOnly(true);
+    var request =
+        GetLoginRecordRequest.newBuilder()
+            .setParent(holdfast.realmName())
+            .setIdentifierKind(kind)
+            .setIssuer(issuer)
+            .setIdentifier(value)
+            .setReadMask(WHOLE_ACCOUNT);
     return valid(
         () ->
             holdfast
-                .find(AccountServiceGrpc.getLookupAccountMethod(), request.build())
-                .map(LookupAccountResponse::getAccount));
+                .find(CredentialServiceGrpc.getGetLoginRecordMethod(), request.build())
+                // A user name also finds the external identifiers of `username_issuer`.
+                .filter(record -> record.getMatchedIdentifier().getKind() == kind)
+                .map(this::accountOf));
   }
 
   /** Null unless the account is active or suspended. */
@@ -264,6 +283,7 @@ public final class HoldfastProvider
   private static HoldfastUser guarded(HoldfastUser user) {
     if (user.exists()) {
       new Sessions(user.rows, user.account()).guardLogin(user);
+      user.stamp.guardLogin();
     }
     return user;
   }

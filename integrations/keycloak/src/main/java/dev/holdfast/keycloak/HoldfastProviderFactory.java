@@ -55,7 +55,13 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
               ImportedRoles.SETTING,
               "Imported until",
               "Roles and groups that were imported until this time are granted. Also: now,"
-                  + " never."));
+                  + " never."),
+          new ProviderConfigProperty(
+              SessionStamp.SETTING,
+              "End sessions",
+              "Sessions and offline tokens end when Holdfast ends the account's sessions.",
+              ProviderConfigProperty.BOOLEAN_TYPE,
+              "true"));
 
   /** The factory and each running request hold it. The last of them closes it. */
   private record Client(
@@ -105,6 +111,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
     try {
       AccountAdapter.attributeNames(model);
       ImportedRoles.trustedUntil(model);
+      SessionStamp.validate(model);
       // An administrator must be able to turn the provider off while Holdfast is away.
       if (model.get("enabled", true) && session.getAttribute(STARTING) == null) {
         probe(model);
@@ -239,6 +246,7 @@ public final class HoldfastProviderFactory implements UserStorageProviderFactory
               if (old != null) {
                 old.retire();
               }
+              Pool.check(clients.size() + (old == null ? 1 : 0));
               var follower = new Follower(sessions, new ComponentModel(model), holdfast);
               return new Client(variables, holdfast, follower, new AtomicInteger(1)).hold();
             });

@@ -40,6 +40,7 @@ final class HoldfastUser extends AccountAdapter {
   private static final String RENEWED = "renewed";
 
   final Rows rows;
+  final SessionStamp stamp;
 
   /** Why the roles of an import cannot be granted. A missing role may skip a step of a login. */
   private final Optional<String> doubt;
@@ -58,6 +59,7 @@ final class HoldfastUser extends AccountAdapter {
   HoldfastUser(HoldfastProvider provider, RealmModel realm, Account account) {
     super(provider.session, realm, provider.model, provider.holdfast, account);
     rows = new Rows(provider, realm);
+    stamp = new SessionStamp(this, account);
     defaults = new Defaults(rows);
     ImportedRoles imported = new ImportedRoles(rows, account);
     doubt = imported.adopt(this::userIds);
@@ -114,9 +116,13 @@ final class HoldfastUser extends AccountAdapter {
 
   @Override
   void save() {
+    boolean isNew = !exists();
     super.save();
     if (credentials != null && exists()) {
       credentials.saveFirstOnes();
+    }
+    if (isNew && exists()) {
+      stamp.noteCreation();
     }
   }
 
@@ -135,6 +141,8 @@ final class HoldfastUser extends AccountAdapter {
 
   @Override
   public boolean isEnabled() {
+    // A cookie can load the user before the login exists. Each login asks this before it takes one.
+    stamp.guardLogin();
     if (isLoggingIn) {
       doubt.ifPresent(
           why -> LOG.log(Level.WARNING, account().getName() + " cannot log in: " + why));

@@ -4,6 +4,7 @@ import dev.holdfast.v1.Identifier;
 import dev.holdfast.v1.IdentifierKind;
 import java.util.List;
 import java.util.Locale;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.keycloak.models.FederatedIdentityModel;
 import org.keycloak.models.IdentityProviderModel;
@@ -103,13 +104,22 @@ record Links(HoldfastProvider provider, RealmModel realm) {
 
   void remove(HoldfastUser user, String alias) {
     user.userIds().forEach(id -> removeRow(id, alias));
-    user.edit(
-        draft -> {
-          List<Identifier> kept =
-              draft.account().getIdentifiersList().stream()
-                  .filter(one -> !one.getIssuer().equals(issuer(alias)))
-                  .toList();
-          draft.account().clearIdentifiers().addAllIdentifiers(kept);
+    Predicate<Identifier> stays = one -> !one.getIssuer().equals(issuer(alias));
+    if (user.account().getIdentifiersList().stream().allMatch(stays)) {
+      return;
+    }
+    // The sessions outlast this write, so it must not also have a restriction.
+    user.save();
+    user.stamp.write(
+        true,
+        () -> {
+          user.edit(
+              draft -> {
+                var kept = draft.account().getIdentifiersList().stream().filter(stays).toList();
+                draft.account().clearIdentifiers().addAllIdentifiers(kept);
+              });
+          user.save();
+          return user.account().getRevision();
         });
   }
 

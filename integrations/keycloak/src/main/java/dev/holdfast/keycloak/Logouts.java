@@ -6,6 +6,7 @@ import jakarta.ws.rs.core.UriInfo;
 import java.lang.System.Logger.Level;
 import java.lang.reflect.Proxy;
 import java.net.URI;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -20,8 +21,7 @@ import org.keycloak.protocol.oidc.OIDCLoginProtocol;
 import org.keycloak.sessions.AuthenticationSessionModel;
 
 /**
- * Sends the back-channel logouts of a session that the provider ends. Like Keycloak, it tries each
- * client once.
+ * Ends sessions, and sends their back-channel logouts. Like Keycloak, it tries each client once.
  *
  * <p>Keycloak takes its own address from the current request. The follower has none, and an
  * administrator's may name another host. So the address of the login stands in. That changes the
@@ -37,14 +37,24 @@ record Logouts(KeycloakSession session) {
     login.setUserSessionNote(ADDRESS, session.getContext().getUri().getBaseUri().toString());
   }
 
-  void send(UserSessionModel ended) {
+  void end(List<UserSessionModel> all) {
+    all.forEach(this::send);
+    for (UserSessionModel one : all) {
+      if (one.isOffline()) {
+        session.sessions().removeOfflineUserSession(one.getRealm(), one);
+      } else {
+        session.sessions().removeUserSession(one.getRealm(), one);
+      }
+    }
+  }
+
+  private void send(UserSessionModel ended) {
     address(ended).ifPresent(this::useAddress);
     for (var part : ended.getAuthenticatedClientSessions().values()) {
       ClientModel client = part.getClient();
       // Several requests may end the session at once, even one that this logout has caused.
       String claim = "holdfast.logout." + ended.getId() + "." + client.getId();
       if (client.isEnabled()
-          && !client.isFrontchannelLogout()
           && part.getProtocol() != null
           && session.singleUseObjects().putIfAbsent(claim, CLAIM_S)) {
         send(ended, part);
@@ -57,6 +67,10 @@ record Logouts(KeycloakSession session) {
     String failure =
         "the client %s of %s has missed its logout"
             .formatted(part.getClient().getClientId(), ended.getUser().getId());
+    if (part.getClient().isFrontchannelLogout()) {
+      LOG.log(Level.WARNING, failure + ": a front-channel logout needs the person's browser");
+      return;
+    }
     try (Response answer =
         session
             .getProvider(LoginProtocol.class, part.getProtocol())

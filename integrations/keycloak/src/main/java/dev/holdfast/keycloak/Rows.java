@@ -17,6 +17,7 @@ import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.keycloak.models.GroupModel;
+import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.ModelException;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.RoleModel;
@@ -86,7 +87,8 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
 
   /**
    * Does work that can be repeated in a transaction of its own. That keeps a conflict away from the
-   * request, and the work lasts even if the request fails.
+   * request, and the work lasts even if the request fails. It needs a second connection, which
+   * {@link Pool} checks.
    */
   <T> T apart(Function<Rows, T> work) {
     Supplier<T> attempt =
@@ -125,7 +127,11 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
   }
 
   boolean isApart() {
-    return provider.session.getAttribute(APART) != null;
+    return isApart(provider.session);
+  }
+
+  static boolean isApart(KeycloakSession session) {
+    return session.getAttribute(APART) != null;
   }
 
   /** Adds a role or a group, unless the user has its row. */

@@ -10,7 +10,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Predicate;
+import java.util.stream.Stream;
 import org.keycloak.authentication.actiontoken.idpverifyemail.IdpVerifyAccountLinkActionTokenHandler;
 import org.keycloak.authentication.authenticators.broker.AbstractIdpAuthenticator;
 import org.keycloak.authentication.authenticators.broker.util.SerializedBrokeredIdentityContext;
@@ -171,17 +171,16 @@ record Sessions(Rows rows, AccountOrBuilder account) {
       throw new IllegalStateException("cannot end the sessions of " + account.getName());
     }
     UserSessionProvider store = own.provider().session.sessions();
-    Predicate<UserSessionModel> isOlder = one -> one.getStarted() <= until.getEpochSecond();
-    var online = store.getUserSessionsStream(realm, user).filter(isOlder).toList();
-    var offline = store.getOfflineUserSessionsStream(realm, user).filter(isOlder).toList();
-    Logouts logouts = new Logouts(own.provider().session);
-    online.forEach(logouts::send);
-    offline.forEach(logouts::send);
-    online.forEach(one -> store.removeUserSession(realm, one));
-    offline.forEach(one -> store.removeOfflineUserSession(realm, one));
-    if (online.isEmpty() && offline.isEmpty()) {
+    List<UserSessionModel> older =
+        Stream.concat(
+                store.getUserSessionsStream(realm, user),
+                store.getOfflineUserSessionsStream(realm, user))
+            .filter(one -> one.getStarted() <= until.getEpochSecond())
+            .toList();
+    if (older.isEmpty()) {
       return false;
     }
+    new Logouts(own.provider().session).end(older);
     LOG.log(
         Level.INFO,
         account.getName() + " is logged out: a merge was undone, or its history has a gap");

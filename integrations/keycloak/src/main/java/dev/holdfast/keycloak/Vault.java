@@ -4,6 +4,7 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.AddCredentialRequest;
+import dev.holdfast.v1.AddCredentialResponse;
 import dev.holdfast.v1.Credential;
 import dev.holdfast.v1.CredentialKind;
 import dev.holdfast.v1.CredentialServiceGrpc;
@@ -15,18 +16,33 @@ import dev.holdfast.v1.LoginResult;
 import dev.holdfast.v1.RecordLoginRequest;
 import dev.holdfast.v1.ReplaceCredentialRequest;
 import dev.holdfast.v1.RevokeCredentialRequest;
+import dev.holdfast.v1.RevokeCredentialResponse;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.LongSupplier;
 
 /** The credentials that one account has in Holdfast. A request reads them once, until it writes. */
 final class Vault {
+  /** Runs each change once. A change returns the revision that it has created, or 0. */
+  interface Writer {
+    void write(boolean mayEndSessions, LongSupplier change);
+  }
+
   private final Holdfast holdfast;
   private final String name;
+  private final Writer writer;
   private ListCredentialsResponse listed;
   private GetLoginRecordResponse record;
 
+  /** The changes of this vault end Keycloak's sessions, like those of any other program. */
   Vault(Holdfast holdfast, String accountId) {
+    this(holdfast, accountId, (mayEndSessions, change) -> change.getAsLong());
+  }
+
+  Vault(Holdfast holdfast, String accountId, Writer writer) {
     this.holdfast = holdfast;
+    this.writer = writer;
     name = holdfast.accountName(accountId);
   }
 
@@ -68,12 +84,15 @@ final class Vault {
   /** Returns the ID of the new credential. */
   String add(Credential credential) {
     forget();
-    return holdfast
-        .call(
-            CredentialServiceGrpc.getAddCredentialMethod(),
-            AddCredentialRequest.newBuilder().setName(name).setCredential(credential).build())
-        .getCredential()
-        .getCredentialId();
+    var request = AddCredentialRequest.newBuilder().setName(name).setCredential(credential).build();
+    var added = new AtomicReference<AddCredentialResponse>();
+    writer.write(
+        credential.hasPasswordHash(),
+        () -> {
+          added.set(holdfast.call(CredentialServiceGrpc.getAddCredentialMethod(), request));
+          return added.get().getRevision();
+        });
+    return added.get().getCredential().getCredentialId();
   }
 
   void replace(String id, String etag, Credential credential) {
@@ -82,15 +101,20 @@ final class Vault {
 
   private void replace(String id, String etag, Credential credential, boolean isSamePassword) {
     forget();
-    holdfast.call(
-        CredentialServiceGrpc.getReplaceCredentialMethod(),
+    var request =
         ReplaceCredentialRequest.newBuilder()
             .setName(name)
             .setCredentialId(id)
             .setEtag(etag)
             .setCredential(credential)
             .setSamePassword(isSamePassword)
-            .build());
+            .build();
+    writer.write(
+        !isSamePassword && credential.getValueCase() != Credential.ValueCase.VALUE_NOT_SET,
+        () ->
+            holdfast
+                .call(CredentialServiceGrpc.getReplaceCredentialMethod(), request)
+                .getRevision());
   }
 
   /** Stores another hash of the same password, so that no session and no code ends. */
@@ -101,9 +125,14 @@ final class Vault {
 
   void revoke(String id) {
     forget();
-    holdfast.find(
-        CredentialServiceGrpc.getRevokeCredentialMethod(),
-        RevokeCredentialRequest.newBuilder().setName(name).setCredentialId(id).build());
+    var request = RevokeCredentialRequest.newBuilder().setName(name).setCredentialId(id).build();
+    writer.write(
+        true,
+        () ->
+            holdfast
+                .find(CredentialServiceGrpc.getRevokeCredentialMethod(), request)
+                .map(RevokeCredentialResponse::getRevision)
+                .orElse(0L));
   }
 
   /** Records a login. Returns whether the person may come in. */

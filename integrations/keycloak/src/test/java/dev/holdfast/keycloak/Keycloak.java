@@ -21,12 +21,13 @@ import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
 /**
- * The real Keycloak on three nodes with TLS and roles. All tests share it, and it ends with the
+ * The real Keycloak on three nodes with TLS and roles. Most tests share one, which ends with the
  * JVM.
  */
 final class Keycloak {
@@ -37,53 +38,38 @@ final class Keycloak {
   private static Keycloak shared;
   private static boolean wasStarted;
 
-  final Path directory = Path.of("target/servers").toAbsolutePath();
+  final Path directory;
 
   /** Keycloak and Chromium would otherwise look for the machine's message bus. */
-  final String noBus = "unix:path=" + directory.resolve("no-bus");
+  final String noBus;
 
   final Mailbox mailbox = new Mailbox();
   final Cluster cluster;
   final Holdfast holdfast;
-  final String address;
   private final Processes processes;
   private String adminToken;
 
   /** Keycloak's embedded database. */
-  private final String database = "jdbc:h2:file:" + directory + "/database";
+  private final String database;
 
-  private Keycloak() throws Exception {
+  /** The first server. With a pair, the pages of both link to it. */
+  final String address;
+
+  /** The second server of a pair, or else the only one. */
+  final String otherAddress;
+
+  private Keycloak(String folder, boolean isPair) throws Exception {
+    directory = Path.of("target", folder).toAbsolutePath();
+    noBus = "unix:path=" + directory.resolve("no-bus");
+    database = "jdbc:h2:file:" + directory + "/database";
     assertEquals(0, new ProcessBuilder("rm", "-rf", directory.toString()).start().waitFor());
     processes = new Processes(Files.createDirectory(directory));
     processes.run(Map.of(), List.of("cp", "-R", System.getProperty("keycloak.home") + "/.", "."));
     Files.copy(Path.of(System.getProperty("provider.jar")), directory.resolve("providers/hf.jar"));
-    int port = Processes.freePort();
-    address = "http://127.0.0.1:" + port;
-    Process server =
-        processes.start(
-            "keycloak",
-            Map.of(
-                "DBUS_SYSTEM_BUS_ADDRESS",
-                noBus,
-                "JAVA_OPTS",
-                String.join(" ", Processes.SMALL_JVM),
-                "KC_BOOTSTRAP_ADMIN_USERNAME",
-                "admin",
-                "KC_BOOTSTRAP_ADMIN_PASSWORD",
-                "admin"),
-            List.of(
-                directory.resolve("bin/kc.sh").toString(),
-                "start-dev",
-                "--cache=local",
-                "--db-url=" + database + ";NON_KEYWORDS=VALUE;WRITE_DELAY=0",
-                "--db-username=sa",
-                "--db-password=test",
-                "--spi-theme--cache-themes=true",
-                "--spi-theme--cache-templates=true",
-                "--spi-theme--static-max-age=3600",
-                "--spi-x509cert-lookup--provider=rfc9440",
-                "--http-host=127.0.0.1",
-                "--http-port=" + port));
+    address = "http://127.0.0.1:" + Processes.freePort();
+    otherAddress = isPair ? "http://127.0.0.1:" + Processes.freePort() : address;
+    String url = isPair ? startDatabase() : database;
+    Process server = start(address, url);
     cluster = Cluster.trusting("issuer = '" + address + "/realms/master'", processes, 3);
     holdfast = cluster.settings().connect();
     for (String name : List.of("keycloak", "login.internal", "reader.internal")) {
@@ -101,12 +87,97 @@ final class Keycloak {
     assertTrue(server.isAlive(), log());
     admin("PUT", "/master", Map.of("accessTokenLifespan", 3_600));
     logIn();
+    if (isPair) {
+      Process second = start(otherAddress, url);
+      String page = otherAddress + "/realms/master";
+      Processes.await(
+          "the second server",
+          () -> !second.isAlive() || send("GET", page, "", "Accept", "*/*").statusCode() == 200);
+      assertTrue(second.isAlive(), log());
+    }
+  }
+
+  /** Two servers that form a cluster, with one database and small pools of connections. */
+  static Keycloak pair() throws Exception {
+    return new Keycloak("pair", true);
+  }
+
+  /** Ends a pair. */
+  void stop() {
+    holdfast.close();
+    processes.close();
+  }
+
+  private Process start(String own, String databaseUrl) throws IOException {
+    List<String> jvm = new ArrayList<>(Processes.SMALL_JVM);
+    List<String> command =
+        new ArrayList<>(
+            List.of(
+                directory.resolve("bin/kc.sh").toString(),
+                "start-dev",
+                "--db-url=" + databaseUrl + ";NON_KEYWORDS=VALUE;WRITE_DELAY=0",
+                "--db-username=sa",
+                "--db-password=test",
+                "--spi-theme--cache-themes=true",
+                "--spi-theme--cache-templates=true",
+                "--spi-theme--static-max-age=3600",
+                "--spi-x509cert-lookup--provider=rfc9440",
+                "--http-host=127.0.0.1",
+                "--http-port=" + URI.create(own).getPort()));
+    if (address.equals(otherAddress)) {
+      command.add("--cache=local");
+    } else {
+      int port = Processes.freePort();
+      jvm.add("-Djgroups.fd.port-offset=" + (Processes.freePort() - port));
+      command.addAll(
+          List.of(
+              "--cache=ispn",
+              "--cache-embedded-network-bind-address=127.0.0.1",
+              "--cache-embedded-network-bind-port=" + port,
+              "--hostname=" + address,
+              "--db-pool-max-size=30",
+              "--http-pool-max-threads=50"));
+    }
+    return processes.start(
+        "keycloak",
+        Map.of(
+            "DBUS_SYSTEM_BUS_ADDRESS",
+            noBus,
+            "JAVA_OPTS",
+            String.join(" ", jvm),
+            "KC_BOOTSTRAP_ADMIN_USERNAME",
+            "admin",
+            "KC_BOOTSTRAP_ADMIN_PASSWORD",
+            "admin"),
+        command);
+  }
+
+  /** Returns the URL of a database that two servers can share. */
+  private String startDatabase() throws Exception {
+    String port = Integer.toString(Processes.freePort());
+    processes.start(
+        "database",
+        Map.of(),
+        Processes.java(
+            "lib/lib/main/*",
+            "-Dh2.bindAddress=127.0.0.1",
+            "org.h2.tools.Server",
+            "-tcp",
+            "-tcpPort",
+            port,
+            "-ifNotExists",
+            "-baseDir",
+            directory.toString()));
+    Processes.await(
+        "the database",
+        () -> Files.readString(directory.resolve("database.log")).contains("server running"));
+    return "jdbc:h2:tcp://127.0.0.1:" + port + "/./database";
   }
 
   static synchronized Keycloak shared() throws Exception {
     if (!wasStarted) {
       wasStarted = true;
-      shared = new Keycloak();
+      shared = new Keycloak("servers", false);
     }
     assertNotNull(shared, "Keycloak did not start for an earlier test");
     return shared;
@@ -153,9 +224,13 @@ final class Keycloak {
   }
 
   HttpResponse<String> token(String realm, String form) throws Exception {
+    return token(address, realm, form);
+  }
+
+  static HttpResponse<String> token(String server, String realm, String form) throws Exception {
     return send(
         "POST",
-        address + "/realms/" + realm + "/protocol/openid-connect/token",
+        server + "/realms/" + realm + "/protocol/openid-connect/token",
         form,
         "Content-Type",
         FORM);
@@ -191,6 +266,11 @@ final class Keycloak {
 
   /** Runs the commands of docs/keycloak.md that contain this text. */
   void runPage(String text) throws Exception {
+    run(Processes.block(Path.of("../../docs/keycloak.md"), "bash", text));
+  }
+
+  /** Runs commands of a page, with this cluster and its files in place of the examples. */
+  void run(String script) throws Exception {
     Map<String, String> variables = new HashMap<>(cluster.variables());
     variables.putAll(
         Map.of(
@@ -215,7 +295,7 @@ final class Keycloak {
             "pipefail",
             "-c",
             tools
-                + Processes.block(Path.of("../../docs/keycloak.md"), "bash", text)
+                + script
                     .replace("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103", cluster.endpoints())
                     .replace("/etc/holdfast", directory.toString())));
   }

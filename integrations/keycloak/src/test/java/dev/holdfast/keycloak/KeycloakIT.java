@@ -172,12 +172,12 @@ class KeycloakIT {
     assertEquals(200, token("shop", refresh).statusCode());
 
     cluster.command("account", "restrict", "grace", "fraud", "--actor", "kim");
-    assertTrue(token("shop", refresh).body().contains("User disabled"));
+    assertTrue(token("shop", refresh).body().contains("Session not active"));
     logIn("grace@example.com", "pässword", "");
     assertFalse(browser.getCurrentUrl().contains("&code="));
     assertTrue(
         keycloak
-            .refusal("PUT", "/shop/users/f:holdfast:grace", Map.of("enabled", true))
+            .refusal("PUT", "/shop/users/f:shop:grace", Map.of("enabled", true))
             .contains("lifts [fraud]"));
     assertEquals(AccountState.ACCOUNT_STATE_SUSPENDED, record("grace").getState());
     cluster.command("account", "unrestrict", "grace", "fraud", "--actor", "kim");
@@ -255,7 +255,7 @@ class KeycloakIT {
     assertEquals(
         VerificationState.VERIFICATION_STATE_VERIFIED,
         ken.getIdentifiers(0).getVerification().getState());
-    String id = "f:holdfast:" + ken.getAccountId();
+    String id = "f:shop:" + ken.getAccountId();
     for (String query : List.of("", "?search=ken", "?email=ken@example.com&exact=true")) {
       assertTrue(admin("GET", "/shop/users" + query, "").contains(id), query);
     }
@@ -298,6 +298,17 @@ class KeycloakIT {
                         """))
             .getMessage();
     assertTrue(invalid.contains("HOST:PORT"), invalid);
+  }
+
+  @Test
+  void thePageAlsoSetsUpASecondRealm() throws Exception {
+    Realm outlet = new Realm(keycloak, "outlet", "default");
+    outlet.create(List.of());
+    String page = Processes.block(Path.of("../../docs/keycloak.md"), "bash", "create components");
+    keycloak.run(page.replace("shop", "outlet"));
+    outlet.load(People.user("second"));
+    assertEquals("in", outlet.grant("second", People.PASSWORD));
+    outlet.admin("DELETE", "", "");
   }
 
   @Test

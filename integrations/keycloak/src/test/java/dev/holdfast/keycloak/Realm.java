@@ -16,8 +16,15 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.stream.Stream;
 
-/** A realm of Keycloak and the ways into it. {@code store} is its realm in Holdfast, or null. */
-record Realm(Keycloak keycloak, String name, String store) {
+/**
+ * A realm of Keycloak and the ways into it, through one server. {@code store} is its realm in
+ * Holdfast, or null.
+ */
+record Realm(Keycloak keycloak, String name, String store, String server) {
+  Realm(Keycloak keycloak, String name, String store) {
+    this(keycloak, name, store, keycloak.address);
+  }
+
   /** Creates the realm once. The realm "social" is the identity provider of the others. */
   static Realm of(String name, boolean hasProvider) throws Exception {
     Realm realm = new Realm(Keycloak.shared(), name, hasProvider ? name : null);
@@ -132,12 +139,15 @@ record Realm(Keycloak keycloak, String name, String store) {
   }
 
   String address(String page, String parameters) {
-    String base = keycloak.address + "/realms/" + name;
-    return base
+    return server
+        + "/realms/"
+        + name
         + "/protocol/openid-connect/"
         + page
         + "?client_id=web&response_type=code&redirect_uri="
-        + base
+        + keycloak.address
+        + "/realms/"
+        + name
         + parameters;
   }
 
@@ -199,7 +209,7 @@ record Realm(Keycloak keycloak, String name, String store) {
   }
 
   private JsonNode tokens(String form) throws Exception {
-    var response = keycloak.token(name, "client_id=web&" + form);
+    var response = Keycloak.token(server, name, "client_id=web&" + form);
     assertTrue(response.statusCode() < 500, response.body());
     return Keycloak.JSON.readTree(response.body());
   }

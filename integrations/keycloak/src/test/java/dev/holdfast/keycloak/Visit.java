@@ -6,9 +6,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.URI;
 import java.net.URLEncoder;
+import java.net.http.HttpResponse;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.Optional;
 import java.util.stream.Collectors;
 import org.jsoup.Jsoup;
 import org.jsoup.nodes.Document;
@@ -20,8 +20,39 @@ import org.jsoup.nodes.Element;
 final class Visit {
   private record Cookie(String path, String name) {}
 
-  private final Map<Cookie, String> cookies = new HashMap<>();
+  private final Map<Cookie, String> cookies;
   private Document document;
+  private boolean pauses;
+  private String paused;
+
+  Visit() {
+    this(new HashMap<>());
+  }
+
+  private Visit(Map<Cookie, String> cookies) {
+    this.cookies = cookies;
+  }
+
+  Visit newTab() {
+    return new Visit(cookies);
+  }
+
+  /** The next redirect waits for {@link #resume}. */
+  Visit pauseAtRedirect() {
+    pauses = true;
+    return this;
+  }
+
+  Visit resume() throws Exception {
+    assertNotNull(paused, document.text());
+    pauses = false;
+    return open(paused);
+  }
+
+  /** The status of one request, which may be a server's error. */
+  int status(String url) throws Exception {
+    return send("GET", url, "").statusCode();
+  }
 
   Visit open(String url) throws Exception {
     return load("GET", url, "");
@@ -61,6 +92,15 @@ final class Visit {
   }
 
   private Visit load(String method, String url, String body) throws Exception {
+    var response = send(method, url, body);
+    assertTrue(response.statusCode() < 500, () -> url + ": " + Jsoup.parse(response.body()).text());
+    document = Jsoup.parse(response.body(), url);
+    String next = response.headers().firstValue("Location").orElse(null);
+    paused = pauses ? next : null;
+    return next == null || pauses ? this : open(next);
+  }
+
+  private HttpResponse<String> send(String method, String url, String body) throws Exception {
     String sent =
         cookies.entrySet().stream()
             .filter(
@@ -80,13 +120,10 @@ final class Visit {
             sent,
             "Accept",
             "text/html,*/*");
-    assertTrue(response.statusCode() < 500, () -> url + ": " + Jsoup.parse(response.body()).text());
     for (String header : response.headers().allValues("Set-Cookie")) {
       String[] pair = header.split(";")[0].split("=", 2);
       cookies.put(new Cookie(header.replaceAll(".*Path=([^;]*).*", "$1"), pair[0]), pair[1]);
     }
-    document = Jsoup.parse(response.body(), url);
-    Optional<String> next = response.headers().firstValue("Location");
-    return next.isPresent() ? open(next.get()) : this;
+    return response;
   }
 }
