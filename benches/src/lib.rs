@@ -46,6 +46,7 @@ impl Default for Shard {
             oldest_normalizer: NORMALIZER_VERSION,
             deletion: None,
             session_seed: [0; 16],
+            code_generation: 0,
         };
         let engine = FaultyDisk::new(1).open().expect("a new disk opens");
         let mut shard = Shard {

@@ -122,6 +122,17 @@ def session(token: str) -> Json:
     return {"collection": "refresh_tokens", "key": key(token)}
 
 
+def required_session(token: str) -> Json:
+    """Makes a change of credentials fail if this session ends before it."""
+    with unless(*GONE):
+        found = call("ItemService/LookupItem", parent=REALM, **session(token))
+        # Sessions have an ID once no node is left that would ignore `required`.
+        if found["item"].get("session", {}).get("id"):
+            return {"keptSession": session(token) | {"required": True}}
+        raise CallError(503, "UPGRADE_UNFINISHED", "the upgrade to 0.7.0 is not final")
+    raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+
+
 def admit(record: Json, method: str, used: Json | None) -> Json:
     """Records a login with its session, and returns the account and the refresh token.
 
@@ -268,13 +279,25 @@ class LoginService(BaseHTTPRequestHandler):
         return {"challenge": issue(account, "challenges")}
 
     def post_add_passkey(
-        self, account: str, challenge: str, response: Json, user_handle: str = ""
+        self,
+        account: str,
+        challenge: str,
+        response: Json,
+        user_handle: str = "",
+        refresh_token: str | None = None,
     ) -> Json:
-        """Stores a passkey that a browser has registered with `user_handle` as `user.id`."""
+        """Stores a passkey that a browser has registered with `user_handle` as `user.id`.
+
+        With `refresh_token`, a thief cannot add one after the owner's reset.
+        """
+        own = {} if refresh_token is None else required_session(refresh_token)
         use_up(account, "challenges", challenge)
         passkey = comparison.new_passkey(response, challenge, ORIGIN)
         new = {"passkey": passkey | {"userHandle": user_handle}}
-        return change("CredentialService/AddCredential", name=account, credential=new)
+        with unless("ITEM_NOT_FOUND"):
+            rpc = "CredentialService/AddCredential"
+            return change(rpc, name=account, credential=new, **own)
+        raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
     def post_use_passkey(
         self,

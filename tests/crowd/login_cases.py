@@ -399,6 +399,18 @@ class Passkeys(unittest.TestCase):
         post("use_passkey", FAILED, **self.passkey.sign())
         post("add_passkey", "BAD_REQUEST", **self.passkey.register(self.account))
 
+    def test_only_a_valid_session_of_the_account_adds_one(self) -> None:
+        token = post("use_passkey", **self.passkey.sign())["refresh_token"]
+
+        def add(account: str, *refusal: str) -> None:
+            new = Authenticator(ORIGIN, post).register(account)
+            post("add_passkey", *refusal, refresh_token=token, **new)
+
+        add(self.account)
+        add(person()[0], FAILED)
+        post("log_out", account=self.account)
+        add(self.account, FAILED)
+
     def test_a_second_account_cannot_have_the_id(self) -> None:
         other, _ = person()
         # A challenge works once and for one account, so the other one gets the same.

@@ -284,6 +284,9 @@ async fn an_operator_lists_checks_rotates_and_ends_sessions() {
     assert!(!sessions.end_others(&tokens[5]).await.unwrap());
     assert!(sessions.end_others(&tokens[3]).await.unwrap());
     assert_eq!(sessions.list("mia").await.unwrap().len(), 1);
+    assert!(sessions.required(&tokens[3]).await.unwrap().required);
+    let ended = sessions.required(&tokens[5]).await.unwrap_err();
+    assert_eq!(ended.reason, "ITEM_NOT_FOUND");
     prints("holdfast account export mia --session-values", true, "phone").await;
     prints(
         "holdfast collection set sessions --absolute-timeout 0s | grep 12h",

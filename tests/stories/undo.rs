@@ -9,6 +9,7 @@ mod moves;
 mod order;
 mod refusals;
 mod roles;
+mod sessions;
 mod transfers;
 
 use std::fs;

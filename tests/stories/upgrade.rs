@@ -143,6 +143,7 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), S
         request_id: api::request_id(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     };
     let options = CallOptions::deadline(LEADER_LIMIT);
     let added = cluster.client().add_credential(add, &options).await;

@@ -476,7 +476,7 @@ type AccountChange struct {
 	Kind ChangeKind `protobuf:"varint,4,opt,name=kind,proto3,enum=holdfast.v1.ChangeKind" json:"kind,omitempty"`
 	// The changed fields, sorted: `consents`, `credentials`, `deletion`, `display_name`,
 	// `identifiers`, `labels`, `legal_holds`, `locale`, `merged_into`, `restrictions`, `time_zone`,
-	// and `attributes.{name}`.
+	// and `attributes.{name}`. Only EndSessions has `sessions`, although other changes end them, too.
 	Fields []string `protobuf:"bytes,5,rep,name=fields,proto3" json:"fields,omitempty"`
 	// Kinds of the identifiers that were added, removed, altered or released, or that a new code can
 	// verify.

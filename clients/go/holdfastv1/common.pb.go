@@ -276,6 +276,62 @@ func (x *StaleRead) GetMaxStaleness() *durationpb.Duration {
 	return nil
 }
 
+// What ending all sessions does to the collections of a realm. Both lists are sorted.
+type SessionReach struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The collections with `sessions`.
+	ReachedCollections []string `protobuf:"bytes,1,rep,name=reached_collections,json=reachedCollections,proto3" json:"reached_collections,omitempty"`
+	// The others whose items may let a person in: those with unique keys, and secret ones. Sessions
+	// in them stay valid until their items are deleted.
+	UnreachedCollections []string `protobuf:"bytes,2,rep,name=unreached_collections,json=unreachedCollections,proto3" json:"unreached_collections,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *SessionReach) Reset() {
+	*x = SessionReach{}
+	mi := &file_holdfast_v1_common_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionReach) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionReach) ProtoMessage() {}
+
+func (x *SessionReach) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_common_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SessionReach.ProtoReflect.Descriptor instead.
+func (*SessionReach) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_common_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SessionReach) GetReachedCollections() []string {
+	if x != nil {
+		return x.ReachedCollections
+	}
+	return nil
+}
+
+func (x *SessionReach) GetUnreachedCollections() []string {
+	if x != nil {
+		return x.UnreachedCollections
+	}
+	return nil
+}
+
 var File_holdfast_v1_common_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_common_proto_rawDesc = "" +
@@ -292,7 +348,10 @@ const file_holdfast_v1_common_proto_rawDesc = "" +
 	"\x04mode\"\x12\n" +
 	"\x10LinearizableRead\"Q\n" +
 	"\tStaleRead\x12D\n" +
-	"\rmax_staleness\x18\x01 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\fmaxStalenessB7\n" +
+	"\rmax_staleness\x18\x01 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\fmaxStaleness\"t\n" +
+	"\fSessionReach\x12/\n" +
+	"\x13reached_collections\x18\x01 \x03(\tR\x12reachedCollections\x123\n" +
+	"\x15unreached_collections\x18\x02 \x03(\tR\x14unreachedCollectionsB7\n" +
 	"\x0fdev.holdfast.v1P\x01Z\"holdfast.example/client/holdfastv1b\x06proto3"
 
 var (
@@ -307,18 +366,19 @@ func file_holdfast_v1_common_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_common_proto_rawDescData
 }
 
-var file_holdfast_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_holdfast_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_holdfast_v1_common_proto_goTypes = []any{
 	(*RequestContext)(nil),      // 0: holdfast.v1.RequestContext
 	(*Consistency)(nil),         // 1: holdfast.v1.Consistency
 	(*LinearizableRead)(nil),    // 2: holdfast.v1.LinearizableRead
 	(*StaleRead)(nil),           // 3: holdfast.v1.StaleRead
-	(*durationpb.Duration)(nil), // 4: google.protobuf.Duration
+	(*SessionReach)(nil),        // 4: holdfast.v1.SessionReach
+	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
 }
 var file_holdfast_v1_common_proto_depIdxs = []int32{
 	2, // 0: holdfast.v1.Consistency.linearizable:type_name -> holdfast.v1.LinearizableRead
 	3, // 1: holdfast.v1.Consistency.stale:type_name -> holdfast.v1.StaleRead
-	4, // 2: holdfast.v1.StaleRead.max_staleness:type_name -> google.protobuf.Duration
+	5, // 2: holdfast.v1.StaleRead.max_staleness:type_name -> google.protobuf.Duration
 	3, // [3:3] is the sub-list for method output_type
 	3, // [3:3] is the sub-list for method input_type
 	3, // [3:3] is the sub-list for extension type_name
@@ -341,7 +401,7 @@ func file_holdfast_v1_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_common_proto_rawDesc), len(file_holdfast_v1_common_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

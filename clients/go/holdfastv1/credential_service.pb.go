@@ -878,7 +878,10 @@ type AddCredentialRequest struct {
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
 	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
 	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
-	AccountEtag   string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
+	AccountEtag string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
+	// The session of a person who adds their own credential. A password ends all others, once the
+	// upgrade to 0.7.0 is final. No other kind ends any.
+	KeptSession   *KeptSession `protobuf:"bytes,6,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -946,6 +949,13 @@ func (x *AddCredentialRequest) GetAccountEtag() string {
 		return x.AccountEtag
 	}
 	return ""
+}
+
+func (x *AddCredentialRequest) GetKeptSession() *KeptSession {
+	if x != nil {
+		return x.KeptSession
+	}
+	return nil
 }
 
 // Response of AddCredential.
@@ -1128,14 +1138,19 @@ func (x *ReplaceCredentialRequest) GetKeptSession() *KeptSession {
 }
 
 // The one session of an account that a change does not end. It gets a new etag.
-// If the account does not have it, a change of credentials takes effect all the same. Errors:
-// ITEMS_MOVING, UPGRADE_UNFINISHED.
+// Unless it is `required`, a change of credentials takes effect even if the account does not have
+// it. Errors: ITEMS_MOVING, UPGRADE_UNFINISHED.
 type KeptSession struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A collection with `sessions`.
 	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
 	// The session's key.
-	Key           string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// The change fails with ITEM_NOT_FOUND unless the session is valid at that moment. So a thief's
+	// request cannot overwrite the owner's reset. It is refused until the upgrade to 0.7.0 is final,
+	// but a node of an earlier release ignores it. So set it only after a check has returned a
+	// `Session.id`.
+	Required      bool `protobuf:"varint,3,opt,name=required,proto3" json:"required,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1182,6 +1197,13 @@ func (x *KeptSession) GetKey() string {
 		return x.Key
 	}
 	return ""
+}
+
+func (x *KeptSession) GetRequired() bool {
+	if x != nil {
+		return x.Required
+	}
+	return false
 }
 
 // Response of ReplaceCredential.
@@ -2728,7 +2750,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x16failures_since_success\x18\x03 \x01(\x04R\x14failuresSinceSuccess\"V\n" +
 	"\fLoginAttempt\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12.\n" +
-	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xfa\x01\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xbd\x02\n" +
 	"\x14AddCredentialRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12=\n" +
 	"\n" +
@@ -2737,7 +2759,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12'\n" +
-	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\"\x99\x01\n" +
+	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\x12A\n" +
+	"\fkept_session\x18\x06 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"\x99\x01\n" +
 	"\x15AddCredentialResponse\x127\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +
@@ -2755,12 +2778,13 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x06 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
 	"\rsame_password\x18\a \x01(\bB\x04\xe2A\x01\x01R\fsamePassword\x12A\n" +
-	"\fkept_session\x18\b \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"Q\n" +
+	"\fkept_session\x18\b \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"s\n" +
 	"\vKeptSession\x12$\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\n" +
 	"collection\x12\x16\n" +
-	"\x03key\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x03key:\x04\x90\x8a#\x01\"\x9d\x01\n" +
+	"\x03key\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12 \n" +
+	"\brequired\x18\x03 \x01(\bB\x04\xe2A\x01\x01R\brequired:\x04\x90\x8a#\x01\"\x9d\x01\n" +
 	"\x19ReplaceCredentialResponse\x127\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +
@@ -2984,66 +3008,67 @@ var file_holdfast_v1_credential_service_proto_depIdxs = []int32{
 	31, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
 	3,  // 14: holdfast.v1.AddCredentialRequest.credential:type_name -> holdfast.v1.Credential
 	33, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 16: holdfast.v1.AddCredentialResponse.credential:type_name -> holdfast.v1.Credential
-	3,  // 17: holdfast.v1.ReplaceCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	33, // 18: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
-	14, // 19: holdfast.v1.ReplaceCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
-	3,  // 20: holdfast.v1.ReplaceCredentialResponse.credential:type_name -> holdfast.v1.Credential
-	33, // 21: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
-	14, // 22: holdfast.v1.RevokeCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
-	34, // 23: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
-	3,  // 24: holdfast.v1.ListCredentialsResponse.credentials:type_name -> holdfast.v1.Credential
-	9,  // 25: holdfast.v1.ListCredentialsResponse.activity:type_name -> holdfast.v1.LoginActivity
-	35, // 26: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
-	0,  // 27: holdfast.v1.GetLoginRecordRequest.credential_kinds:type_name -> holdfast.v1.CredentialKind
-	34, // 28: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
-	33, // 29: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
-	36, // 30: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
-	37, // 31: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
-	38, // 32: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
-	39, // 33: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
-	3,  // 34: holdfast.v1.GetLoginRecordResponse.credentials:type_name -> holdfast.v1.Credential
-	9,  // 35: holdfast.v1.GetLoginRecordResponse.activity:type_name -> holdfast.v1.LoginActivity
-	40, // 36: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
-	2,  // 37: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	31, // 38: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
-	23, // 39: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
-	24, // 40: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
-	26, // 41: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
-	25, // 42: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
-	9,  // 43: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	38, // 44: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
-	2,  // 45: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	31, // 46: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
-	23, // 47: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
-	24, // 48: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
-	26, // 49: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
-	25, // 50: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
-	29, // 51: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
-	32, // 52: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
-	31, // 53: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
-	9,  // 54: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	38, // 55: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
-	31, // 56: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
-	11, // 57: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
-	13, // 58: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
-	16, // 59: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
-	18, // 60: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
-	20, // 61: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
-	22, // 62: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
-	28, // 63: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
-	12, // 64: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
-	15, // 65: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
-	17, // 66: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
-	19, // 67: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
-	21, // 68: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
-	27, // 69: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
-	30, // 70: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
-	64, // [64:71] is the sub-list for method output_type
-	57, // [57:64] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	14, // 16: holdfast.v1.AddCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	3,  // 17: holdfast.v1.AddCredentialResponse.credential:type_name -> holdfast.v1.Credential
+	3,  // 18: holdfast.v1.ReplaceCredentialRequest.credential:type_name -> holdfast.v1.Credential
+	33, // 19: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	14, // 20: holdfast.v1.ReplaceCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	3,  // 21: holdfast.v1.ReplaceCredentialResponse.credential:type_name -> holdfast.v1.Credential
+	33, // 22: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	14, // 23: holdfast.v1.RevokeCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	34, // 24: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
+	3,  // 25: holdfast.v1.ListCredentialsResponse.credentials:type_name -> holdfast.v1.Credential
+	9,  // 26: holdfast.v1.ListCredentialsResponse.activity:type_name -> holdfast.v1.LoginActivity
+	35, // 27: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
+	0,  // 28: holdfast.v1.GetLoginRecordRequest.credential_kinds:type_name -> holdfast.v1.CredentialKind
+	34, // 29: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
+	33, // 30: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
+	36, // 31: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
+	37, // 32: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
+	38, // 33: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
+	39, // 34: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
+	3,  // 35: holdfast.v1.GetLoginRecordResponse.credentials:type_name -> holdfast.v1.Credential
+	9,  // 36: holdfast.v1.GetLoginRecordResponse.activity:type_name -> holdfast.v1.LoginActivity
+	40, // 37: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
+	2,  // 38: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	31, // 39: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 40: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	24, // 41: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	26, // 42: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	25, // 43: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	9,  // 44: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	38, // 45: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
+	2,  // 46: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	31, // 47: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 48: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	24, // 49: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	26, // 50: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	25, // 51: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	29, // 52: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
+	32, // 53: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
+	31, // 54: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
+	9,  // 55: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	38, // 56: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
+	31, // 57: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
+	11, // 58: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
+	13, // 59: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
+	16, // 60: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
+	18, // 61: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
+	20, // 62: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
+	22, // 63: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
+	28, // 64: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
+	12, // 65: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
+	15, // 66: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
+	17, // 67: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
+	19, // 68: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
+	21, // 69: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
+	27, // 70: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
+	30, // 71: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
+	65, // [65:72] is the sub-list for method output_type
+	58, // [58:65] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_credential_service_proto_init() }

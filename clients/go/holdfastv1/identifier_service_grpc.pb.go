@@ -59,9 +59,9 @@ type IdentifierServiceClient interface {
 	// change. A code works once, and ends the other codes of its purpose. Errors: ACCOUNT_NOT_FOUND,
 	// ACCOUNT_PURGED, STATE_FORBIDS (as for creating it), VERIFICATION_CODE_NOT_FOUND (also
 	// for another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that
-	// has ended early), IDENTIFIER_NOT_FOUND (the account does not have the identifier any more),
-	// IDENTIFIER_UNAVAILABLE (another account has the new identifier), LIMIT_EXCEEDED,
-	// UPGRADE_UNFINISHED.
+	// has ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the
+	// identifier any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier),
+	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
 	RedeemVerificationCode(ctx context.Context, in *RedeemVerificationCodeRequest, opts ...grpc.CallOption) (*RedeemVerificationCodeResponse, error)
 }
 
@@ -145,9 +145,9 @@ type IdentifierServiceServer interface {
 	// change. A code works once, and ends the other codes of its purpose. Errors: ACCOUNT_NOT_FOUND,
 	// ACCOUNT_PURGED, STATE_FORBIDS (as for creating it), VERIFICATION_CODE_NOT_FOUND (also
 	// for another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that
-	// has ended early), IDENTIFIER_NOT_FOUND (the account does not have the identifier any more),
-	// IDENTIFIER_UNAVAILABLE (another account has the new identifier), LIMIT_EXCEEDED,
-	// UPGRADE_UNFINISHED.
+	// has ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the
+	// identifier any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier),
+	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
 	RedeemVerificationCode(context.Context, *RedeemVerificationCodeRequest) (*RedeemVerificationCodeResponse, error)
 	mustEmbedUnimplementedIdentifierServiceServer()
 }

@@ -163,8 +163,8 @@ func (*Item_Json) isItem_Value() {}
 // What the store knows of a session besides its value.
 type Session struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stays the same when the session gets a new key. It lets nobody in, so a page may show it. This
-	// and `start_time` are unset until the upgrade to 0.7.0 is final.
+	// Stays the same when the session gets a new key. It cannot be used to authenticate, so a page
+	// may show it. This and `start_time` are unset until the upgrade to 0.7.0 is final.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// When the person logged in. `Collection.ttl_max` counts from here.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
@@ -684,7 +684,8 @@ type ListItemsRequest struct {
 	// `realms/{realm}/accounts/{account}/collections/{collection}`. `-` stands for all accounts or
 	// all collections but those of sessions, and the call fails at an item that the caller may not
 	// read. Operators can list `_held`, which has the items that were replaced or removed under a
-	// legal hold.
+	// legal hold. Those whose space is not free yet, such as ended sessions, are not in the order of
+	// the keys. A list of several pages can miss one whose space is freed meanwhile.
 	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Only items whose keys begin with this text. `parent` must then name one collection.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`

@@ -1339,8 +1339,10 @@ type EndSessionsResponse struct {
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Only the collections of accounts. Releases before 0.7.0 leave it out.
+	Reach         *SessionReach `protobuf:"bytes,3,opt,name=reach,proto3" json:"reach,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndSessionsResponse) Reset() {
@@ -1383,6 +1385,13 @@ func (x *EndSessionsResponse) GetRevision() uint64 {
 func (x *EndSessionsResponse) GetConsistencyToken() []byte {
 	if x != nil {
 		return x.ConsistencyToken
+	}
+	return nil
+}
+
+func (x *EndSessionsResponse) GetReach() *SessionReach {
+	if x != nil {
+		return x.Reach
 	}
 	return nil
 }
@@ -1488,10 +1497,11 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12A\n" +
-	"\fkept_session\x18\x04 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"^\n" +
+	"\fkept_session\x18\x04 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"\x8f\x01\n" +
 	"\x13EndSessionsResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken2\x98\t\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12/\n" +
+	"\x05reach\x18\x03 \x01(\v2\x19.holdfast.v1.SessionReachR\x05reach2\x98\t\n" +
 	"\x10LifecycleService\x12\x8a\x01\n" +
 	"\x0eAddRestriction\x12\".holdfast.v1.AddRestrictionRequest\x1a#.holdfast.v1.AddRestrictionResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x93\x01\n" +
@@ -1551,6 +1561,7 @@ var file_holdfast_v1_lifecycle_service_proto_goTypes = []any{
 	(*Account)(nil),                   // 22: holdfast.v1.Account
 	(*Consistency)(nil),               // 23: holdfast.v1.Consistency
 	(*KeptSession)(nil),               // 24: holdfast.v1.KeptSession
+	(*SessionReach)(nil),              // 25: holdfast.v1.SessionReach
 }
 var file_holdfast_v1_lifecycle_service_proto_depIdxs = []int32{
 	18, // 0: holdfast.v1.AddRestrictionRequest.expire_time:type_name -> google.protobuf.Timestamp
@@ -1581,29 +1592,30 @@ var file_holdfast_v1_lifecycle_service_proto_depIdxs = []int32{
 	22, // 25: holdfast.v1.UndoMergeResponse.account:type_name -> holdfast.v1.Account
 	20, // 26: holdfast.v1.EndSessionsRequest.context:type_name -> holdfast.v1.RequestContext
 	24, // 27: holdfast.v1.EndSessionsRequest.kept_session:type_name -> holdfast.v1.KeptSession
-	0,  // 28: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
-	2,  // 29: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
-	4,  // 30: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
-	6,  // 31: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
-	8,  // 32: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
-	10, // 33: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
-	16, // 34: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
-	12, // 35: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
-	14, // 36: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
-	1,  // 37: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
-	3,  // 38: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
-	5,  // 39: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
-	7,  // 40: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
-	9,  // 41: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
-	11, // 42: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
-	17, // 43: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
-	13, // 44: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
-	15, // 45: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
-	37, // [37:46] is the sub-list for method output_type
-	28, // [28:37] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	25, // 28: holdfast.v1.EndSessionsResponse.reach:type_name -> holdfast.v1.SessionReach
+	0,  // 29: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
+	2,  // 30: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
+	4,  // 31: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
+	6,  // 32: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
+	8,  // 33: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
+	10, // 34: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
+	16, // 35: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
+	12, // 36: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
+	14, // 37: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
+	1,  // 38: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
+	3,  // 39: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
+	5,  // 40: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
+	7,  // 41: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
+	9,  // 42: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
+	11, // 43: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
+	17, // 44: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
+	13, // 45: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
+	15, // 46: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
+	38, // [38:47] is the sub-list for method output_type
+	29, // [29:38] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_lifecycle_service_proto_init() }

@@ -69,8 +69,9 @@ type LifecycleServiceClient interface {
 	// UPGRADE_UNFINISHED.
 	PurgeAccount(ctx context.Context, in *PurgeAccountRequest, opts ...grpc.CallOption) (*PurgeAccountResponse, error)
 	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
-	// stamp. The change is of the kind UPDATED, and has no fields. It also works in a mirrored realm.
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge), UPGRADE_UNFINISHED.
+	// stamp. The change is of the kind UPDATED, with the field `sessions`. It also works in a
+	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge),
+	// UPGRADE_UNFINISHED.
 	EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
@@ -228,8 +229,9 @@ type LifecycleServiceServer interface {
 	// UPGRADE_UNFINISHED.
 	PurgeAccount(context.Context, *PurgeAccountRequest) (*PurgeAccountResponse, error)
 	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
-	// stamp. The change is of the kind UPDATED, and has no fields. It also works in a mirrored realm.
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge), UPGRADE_UNFINISHED.
+	// stamp. The change is of the kind UPDATED, with the field `sessions`. It also works in a
+	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge),
+	// UPGRADE_UNFINISHED.
 	EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//

@@ -1944,8 +1944,10 @@ type EndRealmSessionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Also the realm's own collections. Releases before 0.7.0 leave it out.
+	Reach         *SessionReach `protobuf:"bytes,2,opt,name=reach,proto3" json:"reach,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EndRealmSessionsResponse) Reset() {
@@ -1981,6 +1983,13 @@ func (*EndRealmSessionsResponse) Descriptor() ([]byte, []int) {
 func (x *EndRealmSessionsResponse) GetConsistencyToken() []byte {
 	if x != nil {
 		return x.ConsistencyToken
+	}
+	return nil
+}
+
+func (x *EndRealmSessionsResponse) GetReach() *SessionReach {
+	if x != nil {
+		return x.Reach
 	}
 	return nil
 }
@@ -2300,9 +2309,10 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x17EndRealmSessionsRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x1e\n" +
 	"\aconfirm\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\aconfirm\x12;\n" +
-	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"G\n" +
+	"\acontext\x18\x03 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\"x\n" +
 	"\x18EndRealmSessionsResponse\x12+\n" +
-	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\"\x81\x02\n" +
+	"\x11consistency_token\x18\x01 \x01(\fR\x10consistencyToken\x12/\n" +
+	"\x05reach\x18\x02 \x01(\v2\x19.holdfast.v1.SessionReachR\x05reach\"\x81\x02\n" +
 	"\x10SetMirrorRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x121\n" +
 	"\x06mirror\x18\x02 \x01(\v2\x13.holdfast.v1.MirrorB\x04\xe2A\x01\x01R\x06mirror\x12\x18\n" +
@@ -2399,6 +2409,7 @@ var file_holdfast_v1_realm_service_proto_goTypes = []any{
 	(*Consistency)(nil),              // 37: holdfast.v1.Consistency
 	(*fieldmaskpb.FieldMask)(nil),    // 38: google.protobuf.FieldMask
 	(*RequestContext)(nil),           // 39: holdfast.v1.RequestContext
+	(*SessionReach)(nil),             // 40: holdfast.v1.SessionReach
 }
 var file_holdfast_v1_realm_service_proto_depIdxs = []int32{
 	6,  // 0: holdfast.v1.Realm.config:type_name -> holdfast.v1.RealmConfig
@@ -2446,35 +2457,36 @@ var file_holdfast_v1_realm_service_proto_depIdxs = []int32{
 	39, // 42: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
 	3,  // 43: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
 	39, // 44: holdfast.v1.EndRealmSessionsRequest.context:type_name -> holdfast.v1.RequestContext
-	4,  // 45: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
-	39, // 46: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 47: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
-	35, // 48: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
-	9,  // 49: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
-	10, // 50: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
-	7,  // 51: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
-	35, // 52: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
-	11, // 53: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
-	13, // 54: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
-	15, // 55: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
-	17, // 56: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
-	19, // 57: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
-	21, // 58: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
-	23, // 59: holdfast.v1.RealmService.EndRealmSessions:input_type -> holdfast.v1.EndRealmSessionsRequest
-	25, // 60: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
-	12, // 61: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
-	14, // 62: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
-	16, // 63: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
-	18, // 64: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
-	20, // 65: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
-	22, // 66: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
-	24, // 67: holdfast.v1.RealmService.EndRealmSessions:output_type -> holdfast.v1.EndRealmSessionsResponse
-	26, // 68: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
-	61, // [61:69] is the sub-list for method output_type
-	53, // [53:61] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	40, // 45: holdfast.v1.EndRealmSessionsResponse.reach:type_name -> holdfast.v1.SessionReach
+	4,  // 46: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
+	39, // 47: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 48: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
+	35, // 49: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
+	9,  // 50: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
+	10, // 51: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
+	7,  // 52: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
+	35, // 53: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
+	11, // 54: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
+	13, // 55: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
+	15, // 56: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
+	17, // 57: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
+	19, // 58: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
+	21, // 59: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
+	23, // 60: holdfast.v1.RealmService.EndRealmSessions:input_type -> holdfast.v1.EndRealmSessionsRequest
+	25, // 61: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
+	12, // 62: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
+	14, // 63: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
+	16, // 64: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
+	18, // 65: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
+	20, // 66: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
+	22, // 67: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
+	24, // 68: holdfast.v1.RealmService.EndRealmSessions:output_type -> holdfast.v1.EndRealmSessionsResponse
+	26, // 69: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
+	62, // [62:70] is the sub-list for method output_type
+	54, // [54:62] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_realm_service_proto_init() }

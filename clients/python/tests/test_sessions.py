@@ -175,6 +175,33 @@ def test_a_change_of_credentials_keeps_one_session(holdfast: Client) -> None:
         assert web.check(own) and web.check(other) is None
 
 
+def test_a_required_session_must_be_valid_at_the_change(holdfast: Client) -> None:
+    web, credentials = holdfast.sessions("web"), holdfast.credentials
+    thief = log_in(holdfast)
+    stolen = web.required(thief)
+    credentials.set_password("ada", NEW)
+    reset = read(holdfast).password
+    assert reset
+    changes: list[Callable[[], object]] = [
+        lambda: web.required(thief),
+        lambda: credentials.set_password("ada", OLD, keep=stolen),
+        lambda: credentials.replace("ada", reset, Password(OLD), keep=stolen),
+        lambda: credentials.add("ada", RecoveryCodes.of([OLD]), keep=stolen),
+        lambda: credentials.revoke("ada", reset.id, keep=stolen),
+    ]
+    for change in changes:
+        with pytest.raises(HoldfastError, match="ITEM_NOT_FOUND"):
+            change()
+
+    own = log_in(holdfast)
+    credentials.revoke("ada", reset.id, keep=web.required(own))
+    with pytest.raises(HoldfastError, match="ITEM_NOT_FOUND"):
+        credentials.set_password("ada", OLD, keep=stolen)
+    other = web.begin(read(holdfast), "google", 1).token
+    credentials.set_password("ada", OLD, keep=web.required(own))
+    assert web.check(own) and web.check(other) is None
+
+
 def test_a_rehash_ends_nothing(holdfast: Client) -> None:
     web, token = holdfast.sessions("web"), log_in(holdfast)
     code = holdfast.codes.create("ada", v1.CODE_PURPOSE_SET_PASSWORD, EMAIL)

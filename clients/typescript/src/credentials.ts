@@ -13,7 +13,7 @@ import type { Secret } from "./secrets.js";
 const { method } = v1.CredentialService;
 
 interface Keep {
-  /** From `sessions.kept(token)`. The change ends all other sessions of the account. */
+  /** From `await sessions.required(token)`, for a person who changes their own credentials. */
   keep?: v1.KeptSession;
 }
 
@@ -31,10 +31,10 @@ export class Credentials {
   async add(
     id: string,
     factor: Factor,
-    { displayName, ...options }: Options & { displayName?: string } = {},
+    { displayName, keep, ...options }: Options & Keep & { displayName?: string } = {},
   ): Promise<string> {
     const credential = { displayName, value: fieldOf(factor) };
-    const request = { name: this.#client.name(id), credential };
+    const request = { name: this.#client.name(id), credential, keptSession: keep };
     // The ID is that of the request. A late retry has no credential if it was revoked since.
     const call = new Call(method.addCredential, request, options, this.#client.config);
     const added = (await this.#caller.unary(call)) as v1.AddCredentialResponse;
@@ -112,7 +112,7 @@ export class Credentials {
       const old = (await this.list(id, { signal })).find((one) => one.factor?.kind === "password");
       try {
         if (old) await this.replace(id, { ...old, etag: "" }, password, { context, signal, keep });
-        else await this.add(id, password, { context, signal });
+        else await this.add(id, password, { context, signal, keep });
         return;
       } catch (error) {
         await again(error);

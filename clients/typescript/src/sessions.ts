@@ -283,7 +283,29 @@ export class Sessions {
     await this.#client.call(v1.LifecycleService.method.endSessions, request, options);
   }
 
-  /** Names the session for the option `keep` of a change of credentials. It makes no call. */
+  /**
+   * Checks the session, and names it for the option `keep` of a change of credentials. The session
+   * outlives that change. Both calls throw ITEM_NOT_FOUND if it has ended, so a thief cannot
+   * overwrite the owner's reset. The upgrade to 0.7.0 must be final.
+   */
+  async required(
+    token: Token,
+    { timeoutMs, signal }: Pick<Options, "timeoutMs" | "signal"> = {},
+  ): Promise<v1.KeptSession> {
+    const session = await this.check(token, { timeoutMs, signal });
+    if (!session) {
+      const details = { reason: "ITEM_NOT_FOUND", neverSent: true };
+      throw refusal(new Failure("NOT_FOUND", "the session has ended", details));
+    }
+    if (!session.id) {
+      // A node of 0.6.0 would ignore the requirement.
+      const details = { reason: "UPGRADE_UNFINISHED", neverSent: true };
+      throw refusal(new Failure("FAILED_PRECONDITION", NOT_FINAL, details));
+    }
+    return { ...this.kept(token), required: true };
+  }
+
+  /** Like `required` without a call, but the change works even if the session has ended. */
   kept(token: Token): v1.KeptSession {
     return create(v1.KeptSessionSchema, { collection: this.#collection, key: keyOfToken(token) });
   }

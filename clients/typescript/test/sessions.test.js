@@ -166,6 +166,29 @@ test("a change of credentials keeps one session", async (t) => {
   }
 });
 
+test("a required session must be valid at the change", async (t) => {
+  const { client, web, read, logIn } = await start(t);
+  const { credentials } = client;
+  const thief = await logIn();
+  const keep = await web.required(thief);
+  await credentials.setPassword("ada", NEW);
+  const { password } = await read();
+  assert.ok(password);
+  const ended = { reason: "ITEM_NOT_FOUND" };
+  await assert.rejects(web.required(thief), ended);
+  await assert.rejects(credentials.setPassword("ada", OLD, { keep }), ended);
+  await assert.rejects(credentials.add("ada", Factor.recoveryCodes([OLD]), { keep }), ended);
+  await assert.rejects(credentials.revoke("ada", password.id, { keep }), ended);
+
+  const own = await logIn();
+  await credentials.revoke("ada", password.id, { keep: await web.required(own) });
+  await assert.rejects(credentials.setPassword("ada", OLD, { keep }), ended);
+  const other = await web.begin(await read(), "google", 1);
+  await credentials.setPassword("ada", OLD, { keep: await web.required(own) });
+  assert.ok(await web.check(own));
+  assert.equal(await web.check(other.token), undefined);
+});
+
 test("a rehash ends nothing", async (t) => {
   const { client, web, read, logIn } = await start(t);
   const { codes, credentials } = client;

@@ -18,7 +18,7 @@ mod moving;
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{AttributeValue, IdentifierKind, Millis, Realm};
+use holdfast_types::{AttributeValue, IdentifierKind, KeptSession, Millis, Realm};
 
 use crate::{
     ExportedForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
@@ -31,8 +31,11 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.text("holdfast request digest 1");
     hash.number(u64::from(request.realm.0));
     hash.text(request.account.as_str());
-    if let Some(place) = request.operation.kept_session() {
-        hash.tag(82);
+    // A retry may pass a node of 0.6.0, which drops this field from AddCredential.
+    let adds = matches!(request.operation, Operation::AddCredential { .. });
+    let kept = request.operation.kept_session();
+    if let Some(KeptSession { place, is_required }) = kept.filter(|kept| kept.is_required || !adds) {
+        hash.tag(if *is_required { 182 } else { 82 });
         hash.text(&place.collection);
         hash.text(&place.key);
     }
@@ -82,7 +85,7 @@ impl Hash {
                 self.past(past);
             }
             // The credential has the id of the request, which the digest leaves out.
-            Operation::AddCredential { id: _, new, etag } => {
+            Operation::AddCredential { new, etag, .. } => {
                 self.condition(etag.as_deref());
                 self.tag(9);
                 self.new_credential(new);
@@ -386,6 +389,7 @@ pub(crate) mod tests {
             oldest_normalizer: 1,
             deletion: None,
             session_seed: [0; 16],
+            code_generation: 0,
         }
     }
 

@@ -9,9 +9,9 @@ use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
 use crate::lookup::stored_id;
 use crate::size::record_bytes;
 use crate::{
-    ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Mirroring, Operation, Outcome,
-    Plan, Privacy, Request, RequestKey, RequestRecord, Row, RowKey, SourceRow, View, event, kind, mirrored,
-    operation, retention, settle,
+    ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Lifecycle, Mirroring,
+    Operation, Outcome, Plan, Privacy, Request, RequestKey, RequestRecord, Row, RowKey, SourceRow, View,
+    event, kind, mirrored, operation, retention, settle,
 };
 
 /// Evaluates a request against a view of the stored rows.
@@ -106,7 +106,8 @@ fn evaluate_as_stored<V: View>(
 fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
     let request = draft.request;
     draft.check.actor(&request.actor);
-    draft.check.kept_session(request.operation.kept_session());
+    let kept = request.operation.kept_session();
+    draft.check.kept_session(kept.map(|kept| &kept.place));
     mirrored::admit(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
@@ -122,7 +123,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::Delete { etag } => operation::delete(draft, etag.as_deref()),
         Operation::Undelete { etag } => operation::undelete(draft, etag.as_deref()),
         Operation::Purge { deadline } => operation::purge(draft, *deadline),
-        Operation::AddCredential { id, new, etag } => {
+        Operation::AddCredential { id, new, etag, .. } => {
             operation::add_credential(draft, *id, new, etag.as_deref())
         }
         Operation::ReplaceCredential(replacement) => operation::replace_credential(draft, replacement),
@@ -138,6 +139,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
         Operation::ExpireSession { place, deadline } => operation::expire_session(draft, place, *deadline),
         Operation::Privacy(change) => operation::privacy(draft, change),
     }?;
+    crate::items::require_session(draft, &effect.after.id)?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
     // even if its record is too large. Nor may that drop a restored hold, or a restriction that
     // Holdfast sets.
@@ -258,6 +260,9 @@ fn write_account<V: View>(
     // A purge deletes these rows even if the account has none.
     let mut beside = draft.written_beside(&after.id);
     beside.retain(|_| kind != ChangeKind::Purged);
+    if let Operation::Lifecycle(Lifecycle::EndSessions { .. }) = draft.request.operation {
+        beside.push(event::SESSIONS_FIELD);
+    }
     let key = RowKey::Account(after.id.clone());
     let mut actor = draft.request.actor.clone();
     actor.import = actor.import.filter(|_| draft.has(Feature::Undo));

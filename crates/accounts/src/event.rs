@@ -5,6 +5,9 @@ use holdfast_types::{
     Account, AccountId, Actor, Caller, Identifier, IdentifierKind, ItemPlace, RequestId, Stamp,
 };
 
+/// The field of a change that only ends sessions. Other changes that end them do not name it.
+pub const SESSIONS_FIELD: &str = "sessions";
+
 /// One change of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEvent {

@@ -80,10 +80,10 @@ pub use availability::{Availability, availability};
 pub use check::{credential_faults, hash};
 pub use digest::digest;
 pub use evaluate::evaluate;
-pub use event::{ChangeEvent, ChangeKind, ItemChange};
+pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD};
 pub use items::{
-    Found, Keyed, find_inventory, find_item, is_listed, item_bytes, key_claim, key_home, look_up_item,
-    needs_tidying, settled, taken_by,
+    Found, Keyed, find_inventory, find_item, held_copy, is_listed, item_bytes, key_claim, key_home,
+    look_up_item, needs_tidying, settled, taken_by,
 };
 pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};

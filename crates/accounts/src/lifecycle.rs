@@ -24,7 +24,7 @@ pub enum Lifecycle {
     /// Ends all sessions of the account.
     EndSessions {
         /// See [`Operation::kept_session`](crate::Operation::kept_session).
-        kept_session: Option<holdfast_types::ItemPlace>,
+        kept_session: Option<holdfast_types::KeptSession>,
     },
     /// Keeps the account from being purged. A second hold for the same case replaces the first.
     PlaceLegalHold {

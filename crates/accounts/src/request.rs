@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
     AccountId, Actor, AttributeValue, Caller, CredentialId, CredentialValue, Deletion, IdentifierKind,
-    ItemPlace, LegalHold, Millis, RealmNumber, RequestId,
+    ItemPlace, KeptSession, LegalHold, Millis, RealmNumber, RequestId,
 };
 
 use crate::{Lifecycle, RestrictionTerms};
@@ -95,6 +95,8 @@ pub enum Operation {
         new: NewCredential,
         /// If set, the etag that the account must have.
         etag: Option<String>,
+        /// See [`Operation::kept_session`].
+        kept_session: Option<KeptSession>,
     },
     /// Replaces a credential by another of the same kind.
     ReplaceCredential(ReplaceCredential),
@@ -105,7 +107,7 @@ pub enum Operation {
         /// If set, the etag that the account must have.
         etag: Option<String>,
         /// See [`Operation::kept_session`].
-        kept_session: Option<ItemPlace>,
+        kept_session: Option<KeptSession>,
     },
     /// Records a login, and may store its session. The account keeps its revision, unless too many
     /// failures restrict it.
@@ -155,13 +157,22 @@ impl Operation {
     }
 
     /// The one session of its account that it does not end.
-    pub fn kept_session(&self) -> Option<&ItemPlace> {
+    pub fn kept_session(&self) -> Option<&KeptSession> {
         match self {
             Operation::ReplaceCredential(ReplaceCredential { kept_session, .. })
+            | Operation::AddCredential { kept_session, .. }
             | Operation::RevokeCredential { kept_session, .. }
             | Operation::Lifecycle(Lifecycle::EndSessions { kept_session }) => kept_session.as_ref(),
             _ => None,
         }
+    }
+
+    /// The session without which it is refused.
+    pub fn required_session(&self) -> Option<&ItemPlace> {
+        // If it was rotated just now, the person who asks would be logged out with the others.
+        let is_always = matches!(self, Operation::Lifecycle(Lifecycle::EndSessions { .. }));
+        let kept = self.kept_session().filter(|kept| kept.is_required || is_always);
+        kept.map(|kept| &kept.place)
     }
 
     /// Whether the operation is refused if it makes a realm store more than its share. Logins
@@ -501,7 +512,7 @@ pub struct ReplaceCredential {
     /// Whether the value is only another hash of the same password.
     pub same_password: bool,
     /// See [`Operation::kept_session`].
-    pub kept_session: Option<ItemPlace>,
+    pub kept_session: Option<KeptSession>,
 }
 
 /// A login to record.

@@ -31,6 +31,7 @@ fn evaluated(
         oldest_normalizer: 1,
         deletion: None,
         session_seed: [0; 16],
+        code_generation: 0,
     };
     let ctx = Context {
         realm: &realm,

@@ -223,7 +223,12 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
         })
     };
     prop_oneof![
-        (id(), credential()).prop_map(|(id, new)| Operation::AddCredential { id, new, etag: None }),
+        (id(), credential()).prop_map(|(id, new)| Operation::AddCredential {
+            id,
+            new,
+            etag: None,
+            kept_session: None
+        }),
         id().prop_map(|id| Operation::RevokeCredential {
             id,
             etag: None,
@@ -383,6 +388,7 @@ impl History {
                 oldest_normalizer: 1,
                 deletion: None,
                 session_seed: [0; 16],
+                code_generation: 0,
             },
             views: vec![view],
             wall: START,

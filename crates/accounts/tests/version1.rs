@@ -35,6 +35,7 @@ impl World {
                 oldest_normalizer: 1,
                 deletion: None,
                 session_seed: [0; 16],
+                code_generation: 0,
             },
             view,
             requests: 0,

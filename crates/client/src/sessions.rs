@@ -320,11 +320,40 @@ impl Sessions {
         self.client.end_sessions(request, &self.options).await.map(drop)
     }
 
-    /// Names a session that a change of credentials does not end.
+    /// Checks a session, and names it for the `kept_session` of a change of credentials. That
+    /// change then fails unless the session is still valid, and does not end it.
+    ///
+    /// # Errors
+    /// ITEM_NOT_FOUND if the session has ended, UPGRADE_UNFINISHED until the upgrade to 0.7.0 is
+    /// final, and those of [`Sessions::check`].
+    pub async fn required(&self, token: &str) -> Result<v1::KeptSession, ClientError> {
+        let (code, reason, why) = match self.check(token, &[]).await? {
+            Some(checked) if checked.item.as_ref().is_some_and(has_id) => {
+                return Ok(v1::KeptSession {
+                    required: true,
+                    ..self.kept(token)
+                });
+            }
+            // A node of 0.6.0 would ignore the requirement.
+            Some(_) => (
+                Code::FailedPrecondition,
+                "UPGRADE_UNFINISHED",
+                "the upgrade to 0.7.0 is not final",
+            ),
+            None => (Code::NotFound, "ITEM_NOT_FOUND", "the session has ended"),
+        };
+        let mut error = ClientError::local(code, why, Outcome::NotApplied);
+        error.reason = reason.into();
+        Err(error)
+    }
+
+    /// Names a session that a change of credentials does not end. The change takes effect even if
+    /// the session has ended, so prefer [`Sessions::required`].
     pub fn kept(&self, token: &str) -> v1::KeptSession {
         v1::KeptSession {
             collection: self.collection.clone(),
             key: key(token),
+            required: false,
         }
     }
 

@@ -134,6 +134,7 @@ impl Rules {
             oldest_normalizer: 1,
             deletion: None,
             session_seed: [0; 16],
+            code_generation: 0,
         };
         Rules { options, realm }
     }

@@ -131,6 +131,7 @@ mod tests {
             oldest_normalizer: 1,
             deletion: None,
             session_seed: [0; 16],
+            code_generation: 0,
         };
         let value = envelope::encode(0, Stamp(1), &schema::realm::encode(&realm));
         batch.put(Family::Meta, schema::realm::key(realm.number), value);

@@ -107,6 +107,13 @@ fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
     }
 }
 
+fn of_kept(session: Option<&v1::KeptSession>) -> Option<Feature> {
+    session.map(|session| match session.required {
+        true => Feature::RequiredSessions,
+        false => Feature::Sessions,
+    })
+}
+
 /// The mutations that return the credential.
 macro_rules! credential_mutations {
     ($($request:ident => $convert:path, $feature:expr;)*) => {
@@ -143,15 +150,15 @@ macro_rules! credential_mutations {
 
 credential_mutations! {
     AddCredentialRequest => messages::add_credential,
-        |add| (!add.account_etag.is_empty()).then_some(Feature::Undo);
+        |add| of_kept(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
     ReplaceCredentialRequest => messages::replace_credential,
-        |new| (new.same_password || new.kept_session.is_some()).then_some(Feature::Sessions);
+        |new| of_kept(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
 }
 
 impl OnLeader<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
         let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
-        self.kept_session.as_ref().map(|_| Feature::Sessions).or(of_etag)
+        of_kept(self.kept_session.as_ref()).max(of_etag)
     }
 
     async fn run(

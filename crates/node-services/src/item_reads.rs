@@ -226,6 +226,7 @@ impl Read for v1::ListItemsRequest {
                 fresh: &fresh,
                 list: &list,
                 owner,
+                held: None,
             };
             let (answer, end) = page.read().await?;
             if fresh.may_serve(end).await? {
@@ -267,6 +268,8 @@ struct Page<'a> {
     list: &'a ListItems,
     /// The account that the scan has reached, and its inventory.
     owner: Option<(AccountId, Inventory)>,
+    /// The account that was last asked for a legal hold, and whether it has one.
+    held: Option<(AccountId, bool)>,
 }
 
 impl Page<'_> {
@@ -274,7 +277,13 @@ impl Page<'_> {
     async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
+        let has_uncopied = match &account {
+            Some(id) => self.shows_uncopied(id).await?,
+            None => false,
+        };
         let scope = match (&account, &list.collection) {
+            (Some(id), _) if has_uncopied && list.descending => Scope::AccountBackwards(id),
+            (Some(id), _) if has_uncopied => Scope::Account(id),
             (Some(id), Some(collection)) => Scope::Keys(id, collection, range_of(list)),
             (Some(id), None) => Scope::Account(id),
             (None, None) if list.include_realm_items => Scope::Realm,
@@ -297,7 +306,7 @@ impl Page<'_> {
             let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             scanned += 1;
             if let Some((key, item)) = item
-                && self.has(&key, &item).await?
+                && let Some((key, item)) = self.shown(key, item).await?
             {
                 end = first_end(end, &item);
                 let name = messages::item_name(&list.realm, &key.account, &key.place);
@@ -319,6 +328,51 @@ impl Page<'_> {
         Ok((answer, end))
     }
 
+    /// A stored item as the list shows it, if it does.
+    async fn shown(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
+        if key.place.is_internal() || !self.shows_uncopied(&key.account).await? {
+            return Ok(self.has(&key, &item).await?.then_some((key, item)));
+        }
+        let clock = self.clock;
+        let is_gone = |all: &Inventory| !all.is_set_aside && !all.has(&key.place.collection, &item, clock);
+        if !self.inventory(&key.account).await?.is_some_and(is_gone) {
+            return Ok(None);
+        }
+        let (place, copy) = accounts::held_copy(&key.place, item);
+        let is_wanted = range_of(self.list).has(&place.key);
+        Ok(is_wanted.then_some((ItemKey { place, ..key }, copy)))
+    }
+
+    /// Whether this is a list of what the account's holds keep. A hold copies an item only when its
+    /// row is removed, which for an ended session can be days later. So such rows count, too.
+    async fn shows_uncopied(&mut self, account: &AccountId) -> Result<bool, Failure> {
+        if self.list.collection.as_deref() != Some(HELD_ITEMS) {
+            return Ok(false);
+        }
+        if self.held.as_ref().is_none_or(|(id, _)| id != account) {
+            let found = self.fresh.read(|rows| rows.standing(account)).await?;
+            let is_held = found.is_some_and(|row| !row.value.legal_holds.is_empty());
+            self.held = Some((account.clone(), is_held));
+        }
+        Ok(self.held.as_ref().is_some_and(|(_, is_held)| *is_held))
+    }
+
+    /// The inventory of an account whose items are at rest.
+    async fn inventory(&mut self, account: &AccountId) -> Result<Option<&Inventory>, Failure> {
+        if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
+            let inventory = self.fresh.read(|rows| {
+                let stored = rows.get::<kind::Inventory>(account)?;
+                let settled = stored.map(|row| accounts::settled(rows, rows.realm(), account, row.value));
+                settled.transpose()
+            });
+            self.owner = inventory.await?.map(|inventory| (account.clone(), inventory));
+        }
+        match &self.owner {
+            Some((_, inventory)) if inventory.moving.is_some() => Err(Rejection::ItemsMoving.into()),
+            owner => Ok(owner.as_ref().map(|(_, inventory)| inventory)),
+        }
+    }
+
     /// Whether a stored item belongs to the list.
     async fn has(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
         let ItemKey { account, place } = key;
@@ -330,21 +384,8 @@ impl Page<'_> {
         if !is_wanted || !range_of(self.list).has(&place.key) {
             return Ok(false);
         }
-        if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
-            let inventory = self.fresh.read(|rows| {
-                let stored = rows.get::<kind::Inventory>(account)?;
-                let settled = stored.map(|row| accounts::settled(rows, rows.realm(), account, row.value));
-                settled.transpose()
-            });
-            self.owner = inventory.await?.map(|inventory| (account.clone(), inventory));
-        }
-        let Some((_, inventory)) = &self.owner else {
-            return Ok(false);
-        };
-        if inventory.moving.is_some() {
-            return Err(Rejection::ItemsMoving.into());
-        }
-        let is_listed = accounts::is_listed(inventory, place, item, self.clock);
+        let (clock, inventory) = (self.clock, self.inventory(account).await?);
+        let is_listed = inventory.is_some_and(|all| accounts::is_listed(all, place, item, clock));
         if is_listed && self.list.collection.is_none() {
             collections::require(
                 &self.calls.shard,

@@ -18,7 +18,7 @@ use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_write::change::{Basis, Decision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{Feature, Realm};
+use holdfast_types::{Feature, Realm, SessionReach};
 use holdfast_wire::convert::mutations::{AccountChoice, WriteRequest};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::convert::{lifecycle, realm_life, transactions};
@@ -124,7 +124,12 @@ impl OnLeader<Service> for v1::EndSessionsRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         let (_, done) = carry_out(calls, lifecycle::end_sessions(self)?, call, permit).await?;
+        let view = calls.shard.group.view_at();
+        let (view, _) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
+        let realm = realms::by_number(&calls.shard, &view, done.realm)?;
+        let reach = SessionReach::of_account(&realm.value.config);
         Ok(v1::EndSessionsResponse {
+            reach: Some(lifecycle::reach_to_message(reach)),
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
         })
@@ -148,16 +153,20 @@ impl OnLeader<Service> for v1::EndRealmSessionsRequest {
         );
         let changed = calls.writer.change("the realm's sessions", basis, |view| {
             let realm = realms::by_name(&calls.shard, view, &request.realm)?;
-            let mutation = schema::realm::end_sessions(&realm).map_err(|error| {
-                let why = format!("the operating system provides no random numbers: {error}");
-                Failure::new(Reason::Internal, why)
-            })?;
-            Ok(Decision::write(mutation, realm.value.number).needing(Feature::Sessions, call.deadline))
+            let mutation =
+                schema::realm::end_sessions(&realm, realm.value.code_generation).map_err(|error| {
+                    let why = format!("the operating system provides no random numbers: {error}");
+                    Failure::new(Reason::Internal, why)
+                })?;
+            let ended = (realm.value.number, SessionReach::of_realm(&realm.value.config));
+            Ok(Decision::write(mutation, ended).needing(Feature::Sessions, call.deadline))
         });
         let (changed, actor) = (changed.await?, &request.actor);
         tracing::info!(realm = %request.realm, actor = actor.actor, reason = actor.reason, "all sessions were ended");
+        let (number, reach) = changed.value;
         Ok(v1::EndRealmSessionsResponse {
-            consistency_token: calls.shard.token(changed.value, changed.index),
+            reach: Some(lifecycle::reach_to_message(reach)),
+            consistency_token: calls.shard.token(number, changed.index),
         })
     }
 }

@@ -21,6 +21,7 @@ pub fn of_operation(operation: &Operation) -> Feature {
         Operation::Lifecycle(Lifecycle::EndSessions { .. }) | Operation::ExpireSession { .. } => {
             Feature::WholeSessions
         }
+        _ if operation.required_session().is_some() => Feature::RequiredSessions,
         Operation::ReplaceCredential(new) if new.same_password => Feature::Sessions,
         _ if operation.kept_session().is_some() => Feature::Sessions,
         Operation::Mirror(_) => Feature::Moves,

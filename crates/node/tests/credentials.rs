@@ -46,6 +46,7 @@ pub(crate) fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
         request_id: request_id(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     }
 }
 

@@ -175,6 +175,7 @@ async fn only_a_login_service_opens_a_way_into_an_account() {
         request_id: request_id(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     };
     CredentialServiceClient::new(world.of("login"))
         .add_credential(add)

@@ -7,6 +7,7 @@ mod of_realm;
 mod parts;
 mod sessions;
 mod sign_ups;
+mod takeovers;
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;

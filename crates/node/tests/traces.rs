@@ -173,6 +173,7 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
         request_id: request_id(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     };
     let mut credentials = cluster.credentials(follower);
     credentials

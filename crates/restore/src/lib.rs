@@ -23,6 +23,6 @@ pub use newest::require_newest;
 pub use rest::archive_rest;
 pub use restore::{RestoreStep, restore};
 pub use restoring::{
-    Asked, Author, Change, Changes, Ending, Erased, Finding, OUTDATED, Order, Origin, Outcome, Part, Purpose,
-    Report, Restore, RootKeyChoice, Scratch, Sparing, Surroundings, open_keys,
+    Asked, Author, Change, Changes, Ended, Ending, Erased, Finding, OUTDATED, Order, Origin, Outcome, Part,
+    Purpose, Report, Restore, RootKeyChoice, Scratch, Sparing, Surroundings, open_keys,
 };

@@ -43,7 +43,7 @@ pub use self::findings::{Change, Finding, OUTDATED, Outcome, Part};
 pub use self::order::{Order, Origin, Purpose, RootKeyChoice, Scratch, Surroundings};
 pub use self::plan::Sparing;
 pub use self::questions::Asked;
-pub use self::report::{Changes, Ending, Erased, Report};
+pub use self::report::{Changes, Ended, Ending, Erased, Report};
 use self::secrets::Secrets;
 pub use self::secrets::open_keys;
 pub use self::trail::Author;
@@ -283,9 +283,10 @@ impl Restore<'_> {
         let repeated = Box::pin(erasing.apply(&mut state)).await?;
         let repeats = order.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
         let changes = Box::pin(reading.finish(&mut state, repeats.then_some(&erasing), around)).await?;
-        if !order.keeps_sessions && !planted!("restore-keeps-sessions") {
-            sessions::end_all(&mut state).await?;
-        }
+        let ended = match order.keeps_sessions || planted!("restore-keeps-sessions") {
+            true => None,
+            false => Some(sessions::end_all(&mut state).await?),
+        };
         let (amended, now) = (state.position(), erasing.now);
         drop(state);
         match copied.restored {
@@ -319,7 +320,7 @@ impl Restore<'_> {
                 gaps: judged.later.gaps,
             },
             changes,
-            has_kept_sessions: order.keeps_sessions,
+            ended,
             is_fenced: self.fence.is_some(),
             descent,
         })

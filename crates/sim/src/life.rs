@@ -14,6 +14,7 @@
 //! | *mirror* | `mirror`, while another database takes the writes |
 //! | *repair* | `repair`, after a job was stopped |
 //! | *sessions* | `judges::sessions`, after each restore and at the end |
+//! | *codes* | `codes`, after each restore |
 //! | *sliding* | `sliding`, beside retention and wrong clocks |
 //!
 //! The monitor checks each cluster as in other runs. A life ends at its first violation, because
@@ -21,6 +22,7 @@
 
 mod calls;
 mod clocks;
+mod codes;
 mod delays;
 mod disasters;
 mod draw;
@@ -94,6 +96,8 @@ struct World<'w> {
     /// Has only the events about sessions.
     recorder: Recorder,
     sessions: Known,
+    /// The codes that the next restore must end, or that an earlier one has.
+    codes: RefCell<Vec<codes::Mailed>>,
     lived: RefCell<Lived>,
 }
 
@@ -115,6 +119,7 @@ pub(crate) async fn run(
         searched: RefCell::default(),
         recorder: Recorder::new(),
         sessions: Known::default(),
+        codes: RefCell::default(),
         lived: RefCell::default(),
     };
     let judged = async {
@@ -140,6 +145,7 @@ impl World<'_> {
     async fn live(&self, life: &Life) -> Judged {
         self.work_for(A_WHILE).await?;
         for chapter in &life.chapters {
+            self.mail_a_code().await?;
             self.settle().await?;
             self.checkpoint().await?;
             trace::event("chapter", &format!("{chapter:?}"));

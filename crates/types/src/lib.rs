@@ -82,7 +82,9 @@ pub use realm::{ClaimKey, Mirror, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
 pub use row_kind::{Content, Fate, Owner, RowKind};
 pub use search::{SearchField, SearchIndexes};
-pub use session::{IdleTimeout, Raise, Session, SessionId, SessionRules, SessionStamp};
+pub use session::{
+    IdleTimeout, KeptSession, Raise, Session, SessionId, SessionReach, SessionRules, SessionStamp,
+};
 pub use split_mix::SplitMix64;
 pub use token::ConsistencyToken;
 pub use usage::{Payer, Share, Usage};

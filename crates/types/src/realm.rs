@@ -35,6 +35,9 @@ pub struct Realm {
     /// A part of each [`SessionStamp`](crate::SessionStamp). A new one ends all sessions.
     #[serde(default)]
     pub session_seed: [u8; 16],
+    /// A restore raises it, which ends earlier [codes](crate::VerificationCode::generation).
+    #[serde(default)]
+    pub code_generation: u64,
 }
 
 /// One of the secret keys that hash identifiers in claims.

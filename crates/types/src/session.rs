@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Account, AccountId, Collection, ItemPlace, Millis, Realm, Stamp};
+use crate::{Account, AccountId, Collection, ItemPlace, Millis, Realm, RealmConfig, Stamp};
 
 /// A session in use slides this many times within its idle timeout.
 const SLIDES_PER_TIMEOUT: u64 = 10;
@@ -145,6 +145,48 @@ impl SessionRules {
             }
             None => old.raise,
         };
+    }
+}
+
+/// The one session of an account that a change does not end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeptSession {
+    /// The session.
+    pub place: ItemPlace,
+    /// Whether the change is refused unless the session is valid.
+    pub is_required: bool,
+}
+
+/// What a new [`SessionStamp`] does to the collections of a realm. Both lists are sorted.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SessionReach {
+    /// The collections of sessions.
+    pub reached: Vec<String>,
+    /// The others whose items may let a person in.
+    pub unreached: Vec<String>,
+}
+
+impl SessionReach {
+    /// That of one account, which has nothing in the realm's own collections.
+    pub fn of_account(config: &RealmConfig) -> Self {
+        Self::among(config, |rules| rules.of_realm.is_none())
+    }
+
+    /// That of the whole realm.
+    pub fn of_realm(config: &RealmConfig) -> Self {
+        Self::among(config, |_| true)
+    }
+
+    fn among(config: &RealmConfig, counts: impl Fn(&Collection) -> bool) -> Self {
+        let mut reach = Self::default();
+        for (name, rules) in config.collections.iter().filter(|(_, rules)| counts(rules)) {
+            if rules.sessions {
+                reach.reached.push(name.clone());
+            } else if rules.unique_keys || rules.may_have_tokens() || rules.is_secret() {
+                reach.unreached.push(name.clone());
+            }
+        }
+        reach
     }
 }
 

@@ -1,7 +1,7 @@
 //! Codes with which the owner of an identifier proves control of it, such as one in a link that was
 //! sent to an email address.
 
-use crate::{IdentifierKind, Millis, Secret};
+use crate::{IdentifierKind, Millis, Realm, Secret};
 
 /// What redeeming a code does, besides verifying its identifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -50,12 +50,16 @@ pub struct VerificationCode {
     pub purpose: CodePurpose,
     /// The identifier to add. `None`: the account had it, or the code is no longer valid.
     pub pending: Option<PendingIdentifier>,
+    /// The realm's [`code_generation`](Realm::code_generation) when it was created. A later one
+    /// ends it, unless it only verifies.
+    pub generation: u64,
 }
 
 impl VerificationCode {
     /// Whether it can be redeemed when the log clock shows this time.
-    pub fn is_valid(&self, log_clock: Millis) -> bool {
-        self.use_time.is_none() && log_clock < self.expire_time
+    pub fn is_valid(&self, realm: &Realm, log_clock: Millis) -> bool {
+        let is_current = self.generation >= realm.code_generation || self.purpose == CodePurpose::Verify;
+        is_current && self.use_time.is_none() && log_clock < self.expire_time
     }
 }
 

@@ -10,11 +10,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_accounts::{ChangeEvent, ChangeKind};
+use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
 use crate::field::is_same;
+use crate::sessions::Given;
 use crate::sets::Sets;
 use crate::survey::{Event, Survey};
 use crate::ties::{Tie, Ties};
@@ -97,8 +98,10 @@ pub(crate) fn plan(
         now,
     );
     let (mut item_event, mut last_event) = (None, Millis(0));
+    let mut given = Given::default();
     while let Some(entry) = timeline.next_entry()? {
         blame.entry(&entry);
+        given.entry(job, &entry);
         last_event = entry
             .events
             .last()
@@ -115,6 +118,7 @@ pub(crate) fn plan(
     let mut edit = Edit {
         account: timeline.id.to_string(),
         revision: account.revision,
+        ends_sessions: given.is_end_owed,
         ..Edit::default()
     };
     let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));
@@ -173,7 +177,9 @@ pub(crate) fn names(event: &Event, field: &Field) -> bool {
 /// The fields that an event names: its items, or else its groups.
 fn named(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
     if event.items.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
-        return event.fields.iter().cloned().map(Field::Other).collect();
+        // No undo brings a session back, so their end is no conflict.
+        let fields = event.fields.iter().filter(|field| *field != SESSIONS_FIELD);
+        return fields.cloned().map(Field::Other).collect();
     }
     event
         .items

@@ -12,6 +12,8 @@ pub struct Edit {
     pub account: String,
     /// The changes.
     pub changes: Vec<Change>,
+    /// Whether an undo ends the account's sessions.
+    pub ends_sessions: bool,
     /// The revision that the account must have.
     pub(crate) revision: u64,
     /// Its labels at that revision. A request can only replace all of them.

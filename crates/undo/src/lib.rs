@@ -14,6 +14,7 @@
 //! | `write` | carries out an `edit` with ordinary requests, under etags |
 //! | `knots` | joins the tied changes of all accounts |
 //! | `unwind`, `reversal` | take each knot back with one transaction, newest first |
+//! | `sessions` | ends those of the accounts that lose an identifier or a credential |
 //! | `undo`, `past`, `matching` | the three uses |
 //!
 //! This crate prints nothing and writes no file. An interrupted run is simply repeated: a field
@@ -29,6 +30,7 @@ mod knots;
 mod matching;
 mod past;
 mod reversal;
+mod sessions;
 mod sets;
 mod survey;
 mod ties;

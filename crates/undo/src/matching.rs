@@ -195,6 +195,7 @@ impl Matching {
     /// `None`: the account does not match.
     fn edit(&self, account: v1::Account) -> Option<Edit> {
         let mut edit = Edit {
+            ends_sessions: false,
             account: account.account_id.clone(),
             revision: account.revision,
             labels: account.labels.clone(),

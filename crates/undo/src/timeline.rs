@@ -27,12 +27,14 @@ pub(crate) struct Entry {
     pub(crate) changes: Vec<Change>,
     pub(crate) takes: Vec<Option<Stamp>>,
     pub(crate) has_use: bool,
+    pub(crate) ends_sessions: bool,
 }
 
 pub(crate) struct Timeline<'s> {
     survey: &'s Survey,
     trail: Peekable<<Trail as IntoIterator>::IntoIter>,
     inventory: Inventory,
+    sessions_ended_ms: u64,
     pub(crate) id: AccountId,
     /// The record after the entries so far.
     pub(crate) account: Option<v1::Account>,
@@ -47,6 +49,7 @@ impl<'s> Timeline<'s> {
             survey,
             trail: trail.into_iter().peekable(),
             inventory: Inventory::default(),
+            sessions_ended_ms: 0,
             account: id.is_realm().then(realm_as_account),
             id,
             fields: BTreeMap::new(),
@@ -71,6 +74,9 @@ impl<'s> Timeline<'s> {
                 Part::Use => entry.has_use = true,
                 Part::Account => {
                     let account = self.open::<kind::Account>(&self.id, stored)?;
+                    let ended_ms = account.as_ref().map_or(0, |account| account.sessions_ended_ms);
+                    entry.ends_sessions =
+                        std::mem::replace(&mut self.sessions_ended_ms, ended_ms) != ended_ms;
                     self.account = account.map(|account| accounts::to_message(&realm.id, account));
                     new.extend(
                         self.absent(|field, _| !matches!(field, Field::Credential(_) | Field::Item(..))),

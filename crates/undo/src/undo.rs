@@ -7,7 +7,7 @@
 use futures::future::try_join_all;
 use holdfast_client::v1::{self, AccountState, ChangeKind};
 use holdfast_formats::json::account_id;
-use holdfast_types::{AccountId, CredentialValue, Millis};
+use holdfast_types::{AccountId, CredentialValue, Millis, SessionReach};
 use holdfast_wire::convert::time;
 use tonic::Code;
 
@@ -21,7 +21,7 @@ use crate::timeline::Timeline;
 use crate::trails::Trails;
 use crate::unwind::unwind;
 use crate::write::{ATTEMPTS, find, only_in, reference};
-use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer};
+use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer, sessions};
 
 /// What an undo may do.
 #[derive(Debug, Clone, Copy)]
@@ -117,6 +117,11 @@ impl Undo {
         self.survey.unseen.iter().cloned().collect()
     }
 
+    /// The collections that the end of an account's sessions reaches, and those that it does not.
+    pub fn reach(&self) -> SessionReach {
+        SessionReach::of_account(&self.survey.realm.value.config)
+    }
+
     /// Undoes some more accounts. `None`: all are done.
     ///
     /// # Errors
@@ -156,6 +161,11 @@ impl Undo {
         });
         self.carry_out_all(waiting.collect(), &knots).await?;
         let mut edits: Vec<_> = plans.into_iter().map(|plan| plan.edit).collect();
+        edits.iter_mut().for_each(sessions::decide);
+        let mut ending: Vec<_> = edits.iter_mut().filter(|edit| edit.ends_sessions).collect();
+        for round in ending.chunks_mut(self.writer.round()) {
+            try_join_all(round.iter_mut().map(|edit| sessions::end(&self.writer, edit))).await?;
+        }
         edits.iter_mut().for_each(knots::sum_up);
         Ok(Some(edits).filter(|edits| !edits.is_empty()))
     }

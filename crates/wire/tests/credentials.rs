@@ -41,6 +41,7 @@ fn add(value: Option<Value>) -> v1::AddCredentialRequest {
         request_id: REQUEST_ID.into(),
         context: None,
         account_etag: String::new(),
+        kept_session: None,
     }
 }
 

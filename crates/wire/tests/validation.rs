@@ -43,6 +43,7 @@ fn default_realm() -> Realm {
         oldest_normalizer: 1,
         deletion: None,
         session_seed: [0; 16],
+        code_generation: 0,
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a replacement does with sessions, and with hashes that were renewed after its moment.
+//! What a replacement does with sessions, one-time codes, and hashes that were renewed since.
 
 use std::time::Duration;
 
@@ -130,4 +130,167 @@ async fn a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password() {
     assert!(valid(&last, &tokens).await.is_empty());
     assert_ne!(record(&last, "ann").await.session_stamp, stamp);
     assert_eq!(valid(&last, &[log_in(&last, "ann").await]).await, ["ann"]);
+}
+
+/// Runs the commands that an output names for the collections which it has not reached.
+async fn follow_advice(site: &Site, cluster: &Cluster, said: &str) {
+    for line in said
+        .lines()
+        .filter(|line| line.starts_with("not reached: the plain"))
+    {
+        let command = line.split('`').nth(1).unwrap();
+        site.ok(cluster, command.strip_prefix("holdfast ").unwrap()).await;
+    }
+}
+
+async fn plain_sessions(site: &Site, cluster: &Cluster) -> usize {
+    let exported = site.ok(
+        cluster,
+        "item export --collection plain\nitem export --collection guests",
+    );
+    exported.await.lines().count()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_name_the_plain_collections_that_they_do_not_reach() {
+    let site = Site::new();
+    let mut old = site.production("place", &["ann", "bob", "cy"]).await;
+    let script = "collection set plain --unique-keys true --default-ttl 30m --on-merge delete
+collection set guests --owner realm --default-ttl 30m
+collection set notes
+item put ann notes n --json 1
+item put ann plain a --json 1
+item put bob plain b --json 1
+item put bob plain b2 --json 1
+item put cy plain c --json 1
+item put - guests g --json 1";
+    site.ok(&old, script).await;
+    site.archived(&old, "place").await;
+    let (moment, _) = super::moments::state(&old).await;
+
+    for (command, left) in [
+        ("account end-sessions ann", 4),
+        ("realm end-sessions default --confirm default", 0),
+    ] {
+        let said = site.ok(&old, command).await;
+        assert!(said.starts_with("no stored session"), "{said}");
+        assert!(
+            said.contains("not reached: one-time codes") && !said.contains("notes"),
+            "{said}"
+        );
+        follow_advice(&site, &old, &said).await;
+        assert_eq!(plain_sessions(&site, &old).await, left, "{said}");
+    }
+    site.refuses(&old, "collection empty notes --confirm plain", 2, &["--confirm"])
+        .await;
+    site.refuses(&old, "collection empty - --confirm -", 2, &["one collection"])
+        .await;
+    site.ok(&old, "collection set sessions --sessions --default-ttl 30m")
+        .await;
+    let told = site.json(&old, "account end-sessions ann").await;
+    assert_eq!(told["collections"]["reached"][0], "sessions");
+    assert_eq!(told["collections"]["not_reached"][0]["collection"], "plain");
+    assert!(old.terminate(1, Duration::from_secs(30)).success());
+
+    let mut new = site.lay_out("place");
+    let restore = format!("backup restore place --config new.toml --replace --to-index {moment}");
+    let said = site.ok(&new, &restore).await;
+    assert!(
+        said.contains("no stored session") && said.contains("certificates that were revoked"),
+        "{said}"
+    );
+    start(&mut new).await;
+    assert_eq!(plain_sessions(&site, &new).await, 5);
+    follow_advice(&site, &new, &said).await;
+    assert_eq!(plain_sessions(&site, &new).await, 0);
+    site.ok(&new, "item get ann notes n").await;
+}
+
+async fn new_code(cluster: &Cluster, purpose: v1::CodePurpose) -> v1::RedeemVerificationCodeRequest {
+    let address = if purpose == v1::CodePurpose::NewIdentifier {
+        "new"
+    } else {
+        "ann"
+    };
+    let request = v1::CreateVerificationCodeRequest {
+        name: api::account_name("ann"),
+        identifier: Some(v1::IdentifierReference {
+            kind: v1::IdentifierKind::Email.into(),
+            value: format!("{address}@example.com"),
+            ..Default::default()
+        }),
+        method: "email_link".into(),
+        purpose: purpose.into(),
+        ..Default::default()
+    };
+    let (client, hash) = (cluster.client(), invented_hash("reset"));
+    let created = client
+        .create_verification_code(request, &CallOptions::default())
+        .await;
+    v1::RedeemVerificationCodeRequest {
+        name: api::account_name("ann"),
+        code: created.unwrap().code,
+        purpose: purpose.into(),
+        password_hash: (purpose == v1::CodePurpose::SetPassword).then_some(v1::PasswordHash { hash }),
+        ..Default::default()
+    }
+}
+
+/// The reason for which a code is refused, or nothing.
+async fn redeem(cluster: &Cluster, code: &v1::RedeemVerificationCodeRequest) -> String {
+    let client = cluster.client();
+    let redeemed = client
+        .redeem_verification_code(code.clone(), &CallOptions::default())
+        .await;
+    redeemed
+        .err()
+        .map(|error| error.reason.clone())
+        .unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_ends_the_codes_that_do_more_than_verify() {
+    use v1::CodePurpose::{LogIn, NewIdentifier, Return, SetPassword, Verify};
+    let site = Site::new();
+    let mut old = site.production("place", &[]).await;
+    site.ok(&old, "account create --id ann --email ann@example.com")
+        .await;
+    let mut codes = Vec::new();
+    for purpose in [LogIn, SetPassword, Return, NewIdentifier] {
+        codes.push(new_code(&old, purpose).await);
+    }
+    let verifying = new_code(&old, Verify).await;
+    site.archived(&old, "place").await;
+    let (moment, _) = super::moments::state(&old).await;
+    site.ok(&old, "realm end-sessions default --confirm default")
+        .await;
+    assert_eq!(redeem(&old, &codes[0]).await, "");
+    assert!(old.terminate(1, Duration::from_secs(30)).success());
+
+    let restore = format!("backup restore place --config new.toml --to-index {moment} --copy");
+    let mut kept = site.lay_out("kept");
+    site.ok(&kept, &format!("{restore} --keep-sessions --reason small"))
+        .await;
+    start(&mut kept).await;
+    assert_eq!(redeem(&kept, &codes[0]).await, "");
+
+    let mut new = site.lay_out("new");
+    let said = site.ok(&new, &restore).await;
+    start(&mut new).await;
+    // Neither a change of the realm nor one of the account's codes brings them back.
+    site.ok(
+        &new,
+        "collection set notes\nrealm end-sessions default --confirm default",
+    )
+    .await;
+    let later = new_code(&new, LogIn).await;
+    for code in &codes {
+        assert_eq!(redeem(&new, code).await, "VERIFICATION_CODE_EXPIRED");
+    }
+    assert_eq!(redeem(&new, &verifying).await, "");
+    assert_eq!(redeem(&new, &later).await, "");
+    assert!(
+        said.contains("must be sent again") && !said.contains("not final"),
+        "{said}"
+    );
 }

@@ -175,9 +175,10 @@ class Sessions(_Blocking):
     end_by_id = _blocking(AsyncSessions.end_by_id)
     end_others = _blocking(AsyncSessions.end_others)
     end_everywhere = _blocking(AsyncSessions.end_everywhere)
+    required = _blocking(AsyncSessions.required)
 
     def kept(self, token: Secret | str | None) -> v1.KeptSession:
-        """Names the session for the option `keep` of a change of credentials. It makes no call."""
+        """Like `required` without a call, but the change works even if the session has ended."""
         return self._inner.kept(token)
 
 

@@ -14,15 +14,24 @@ from ._typed import Rounds, Typed
 class AsyncCredentials(Typed):
     """Holdfast stores credentials. The application hashes passwords and checks them.
 
-    Replacing or revoking one ends the account's sessions, except for `keep=sessions.kept(token)`.
+    A new password ends the account's sessions, and so does replacing or revoking a credential. For
+    a person who changes their own, pass `keep=sessions.required(token)`.
     """
 
     async def add(
-        self, id: str, factor: Factor, *, display_name: str = "", **options: Unpack[Options]
+        self,
+        id: str,
+        factor: Factor,
+        *,
+        display_name: str = "",
+        keep: v1.KeptSession | None = None,
+        **options: Unpack[Options],
     ) -> str:
         """Returns the ID of the new credential."""
         credential = message_of(factor, display_name)
-        request = v1.AddCredentialRequest(name=self._client.name(id), credential=credential)
+        request = v1.AddCredentialRequest(
+            name=self._client.name(id), credential=credential, kept_session=keep
+        )
         # The ID is that of the request. A late retry has no credential if it was revoked since.
         call = Call(request, options, self._client.config)
         response = await self._client._caller.unary(call)
@@ -101,7 +110,7 @@ class AsyncCredentials(Typed):
                     new = message_of(password, old[0].display_name)
                     await self._replace(id, old[0].id, "", new, rounds.options, kept_session=keep)
                 else:
-                    await self.add(id, password, **rounds.options)
+                    await self.add(id, password, keep=keep, **rounds.options)
                 return
             except HoldfastError as error:
                 await rounds.again_after(error, "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND")

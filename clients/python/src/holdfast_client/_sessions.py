@@ -254,8 +254,26 @@ class AsyncSessions(Typed):
         request = v1.EndSessionsRequest(name=self._client.name(account_id))
         await self._client.call(request, **options)
 
+    async def required(
+        self, token: Secret | str | None, **options: Unpack[Options]
+    ) -> v1.KeptSession:
+        """Checks the session, and names it for the option `keep` of a change of credentials.
+
+        The session outlives that change. Both calls raise ITEM_NOT_FOUND if it has ended, so a
+        thief cannot overwrite the owner's reset. The upgrade to 0.7.0 must be final.
+        """
+        session = await self.check(token, **options)
+        if not session:
+            why = "the session has ended"
+            raise refusal(Failure(Code.NOT_FOUND, why, "ITEM_NOT_FOUND", never_sent=True))
+        if not session.id:
+            # A node of 0.6.0 would ignore the requirement.
+            code, reason = Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED"
+            raise refusal(Failure(code, _NOT_FINAL, reason, never_sent=True))
+        return v1.KeptSession(collection=self._collection, key=_key_of(token), required=True)
+
     def kept(self, token: Secret | str | None) -> v1.KeptSession:
-        """Names the session for the option `keep` of a change of credentials. It makes no call."""
+        """Like `required` without a call, but the change works even if the session has ended."""
         return v1.KeptSession(collection=self._collection, key=_key_of(token))
 
 

@@ -187,6 +187,7 @@ pub(super) mod tests {
             id: CredentialId::from_bytes([1; 16]),
             new: new(value),
             etag: None,
+            kept_session: None,
         }
     }
 

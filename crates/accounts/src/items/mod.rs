@@ -31,8 +31,8 @@ use holdfast_types::{
 
 pub use self::keys::{Keyed, key_claim, key_home, look_up_item};
 pub(crate) use self::lifecycle::{after_change, end_merge, merge, revoke_set_aside, undo_merge};
-pub(crate) use self::sessions::keep as keep_session;
 pub use self::sessions::settled;
+pub(crate) use self::sessions::{keep as keep_session, require as require_session};
 pub use self::taken::taken_by;
 pub(crate) use self::working_set::{WorkingSet, earliest};
 use crate::lookup::stored_id;
@@ -126,6 +126,18 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
         && inventory.moving.is_none()
         && (!place.is_internal() || place.collection == HELD_ITEMS)
         && inventory.has(&place.collection, item, log_clock)
+}
+
+/// The copy that a legal hold keeps of an item.
+pub fn held_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
+    let key = format!("{}/{}/{}", place.collection, place.key, item.revision);
+    // The writer has removed it, so it no longer counts against that share.
+    let copy = Item {
+        expire_time: None,
+        payer: None,
+        ..item
+    };
+    (ItemPlace::new(HELD_ITEMS, key), copy)
 }
 
 /// Whether a pass has to remove or move a stored item.

@@ -3,7 +3,10 @@
 //! Whoever reads an inventory first calls [`Inventory::end_sessions`]. Ended sessions are then like
 //! the items of a deleted collection, so no other code knows of them.
 
-use holdfast_types::{Account, AccountId, Inventory, Realm, SessionStamp};
+use holdfast_markers::{planted, reached};
+use holdfast_types::{
+    Account, AccountId, Inventory, ItemObstacle, KeptSession, Realm, Refusal, SessionStamp,
+};
 
 use crate::draft::{Draft, Stop};
 use crate::{ItemKey, View};
@@ -26,9 +29,23 @@ pub fn settled<V: View>(
     Ok(inventory)
 }
 
+/// Refuses a request whose required session was not valid before it.
+pub(crate) fn require<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<(), Stop<V::Error>> {
+    let Some(place) = draft.request.operation.required_session() else {
+        return Ok(());
+    };
+    draft.open_items(id)?;
+    if draft.item(&ItemKey::new(id, place))?.is_none() && !planted!("ended-session-changes-credentials") {
+        reached!("sessions.required-has-ended");
+        let (index, obstacle) = (0, ItemObstacle::Absent);
+        return Err(Refusal::Item { index, obstacle }.into());
+    }
+    Ok(())
+}
+
 /// Lets the session that the request names outlive the change that has made `after`.
 pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> Result<(), Stop<V::Error>> {
-    let Some(place) = draft.request.operation.kept_session() else {
+    let Some(KeptSession { place, .. }) = draft.request.operation.kept_session() else {
         return Ok(());
     };
     let (realm, key) = (draft.ctx.realm, ItemKey::new(&after.id, place));
@@ -39,7 +56,7 @@ pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> Result
         return Ok(());
     }
     if let Some(session) = draft.item(&key)? {
-        holdfast_markers::reached!("sessions.kept");
+        reached!("sessions.kept");
         draft.require_items_at_rest(&after.id)?;
         draft.reopen_items(after);
         draft.replace_item(&key, Some(session))?;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_markers::sizes::ACCOUNT_USE_RESOLUTION_MS;
 use holdfast_types::{
-    Account, AccountId, Actor, Collection, Era, Feature, HELD_ITEMS, Inventory, Item, ItemPlace, Millis,
-    Payer, Rejection, SessionStamp, Tally, Usage,
+    Account, AccountId, Actor, Collection, Era, Feature, Inventory, Item, ItemPlace, Millis, Payer,
+    Rejection, SessionStamp, Tally, Usage,
 };
 
-use super::{item_bytes, logins};
+use super::{held_copy, item_bytes, logins};
 use crate::draft::{Draft, Stop};
 use crate::{
     ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, SessionDueKey,
@@ -162,17 +162,7 @@ impl<V: View> Draft<'_, V> {
             && self.is_held(key, &old)?
         {
             self.working_set.held_bytes += item_bytes(&key.place, &old);
-            let ItemPlace {
-                collection,
-                key: name,
-            } = &key.place;
-            let place = ItemPlace::new(HELD_ITEMS, format!("{collection}/{name}/{}", old.revision));
-            // The writer has removed it, so it no longer counts against that share.
-            let copy = Item {
-                expire_time: None,
-                payer: None,
-                ..old
-            };
+            let (place, copy) = held_copy(&key.place, old);
             self.add_internal_item(&key.account, &place, copy);
         }
         Ok(())

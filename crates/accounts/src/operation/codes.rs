@@ -48,7 +48,7 @@ pub(super) fn create<'a, V: View>(
         None => return Err(Stop::Refused(NOT_LISTED)),
     };
     let mut codes = draft.as_planned::<kind::VerificationCodes>(&account.id)?;
-    make_room(&mut codes, new.purpose, draft.ctx.sure_time());
+    make_room(&mut codes, realm, new.purpose, draft.ctx.sure_time());
     let code = verification_code(realm, &draft.request.caller, &account.id, &new.seed);
     codes.push(VerificationCode {
         hash: hash_of_code(&code),
@@ -58,6 +58,7 @@ pub(super) fn create<'a, V: View>(
         use_time: None,
         purpose: new.purpose,
         pending,
+        generation: realm.code_generation,
     });
     store_codes(draft, &account.id, codes);
     if new.purpose.lets_in() {
@@ -98,9 +99,14 @@ fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> 
 
 /// Strangers can ask for codes, so a limit that refused one would block the owner. Codes that are
 /// no longer valid stay while there is room, so that a late redemption fails with the right reason.
-fn make_room(codes: &mut Vec<VerificationCode>, purpose: CodePurpose, log_clock: Millis) {
+fn make_room(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
     if codes.len() >= VERIFICATION_CODES_MAX {
-        let worth = |at: &usize| (codes[*at].is_valid(log_clock), codes[*at].purpose != purpose);
+        let worth = |at: &usize| {
+            (
+                codes[*at].is_valid(realm, log_clock),
+                codes[*at].purpose != purpose,
+            )
+        };
         let oldest = (0..codes.len()).min_by_key(worth);
         codes.remove(oldest.unwrap_or_default());
     }
@@ -157,7 +163,7 @@ fn take<V: View>(
     if !code.purpose.adds_identifier() && listed(draft.ctx.realm, account, code.identifier).is_none() {
         return Err(Stop::Refused(NOT_LISTED));
     }
-    if !code.is_valid(draft.ctx.log_clock) {
+    if !code.is_valid(draft.ctx.realm, draft.ctx.log_clock) {
         return Err(Stop::Refused(Refusal::VerificationCodeExpired));
     }
     let taken = code.clone();

@@ -1,10 +1,8 @@
 //! The operations of [`Lifecycle`], each in the file of its subject.
 
-use holdfast_types::{ItemObstacle, Refusal};
-
 use super::{legal_hold, merge, purge, restriction};
 use crate::draft::{Draft, Effect, Stop};
-use crate::{ChangeKind, ItemKey, Lifecycle, View};
+use crate::{ChangeKind, Lifecycle, View};
 
 pub(crate) fn lifecycle<V: View>(
     draft: &mut Draft<'_, V>,
@@ -27,14 +25,6 @@ pub(crate) fn lifecycle<V: View>(
 fn end_sessions<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
     let account = super::existing(draft)?;
-    // If it was rotated just now, the person who asks would be logged out with the others.
-    if let Some(place) = draft.request.operation.kept_session() {
-        draft.open_items(&account.id)?;
-        if draft.item(&ItemKey::new(&account.id, place))?.is_none() {
-            let (index, obstacle) = (0, ItemObstacle::Absent);
-            return Err(Refusal::Item { index, obstacle }.into());
-        }
-    }
     draft.end_sessions(&account.id);
     Ok(Effect::new(ChangeKind::Updated, Some(account.clone()), account))
 }

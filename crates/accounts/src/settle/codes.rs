@@ -81,7 +81,7 @@ pub(crate) fn end_codes<V: View>(
     let mut has_ended = false;
     for code in codes
         .iter_mut()
-        .filter(|code| code.is_valid(sure_time) && is_obsolete(code))
+        .filter(|code| code.is_valid(draft.ctx.realm, sure_time) && is_obsolete(code))
     {
         code.expire_time = sure_time;
         has_ended = true;
@@ -100,7 +100,7 @@ pub(crate) fn store_codes<V: View>(
 ) {
     for code in codes
         .iter_mut()
-        .filter(|code| !code.is_valid(draft.ctx.sure_time()))
+        .filter(|code| !code.is_valid(draft.ctx.realm, draft.ctx.sure_time()))
     {
         code.pending = None;
     }

@@ -2,7 +2,7 @@
 //! [`SessionStamp`](holdfast_types::SessionStamp) follows. `items::sessions` does the rest.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
+use holdfast_types::{Account, AccountId, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
 
 use crate::draft::{CredentialChange, Draft};
 use crate::operation::LOCKED_OUT;
@@ -26,6 +26,13 @@ pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &Cred
     };
     if !change.before.iter().all(stays) {
         draft.end_sessions(&change.account);
+    }
+}
+
+/// A stranger may have signed up with the owner's address, and logged in another way.
+pub(super) fn after_first_password<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) {
+    if draft.has(Feature::RequiredSessions) && !planted!("first-password-keeps-sessions") {
+        draft.end_sessions(account);
     }
 }
 

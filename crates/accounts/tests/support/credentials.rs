@@ -37,6 +37,7 @@ impl World {
                     value: value(content).unwrap(),
                 },
                 etag: None,
+                kept_session: None,
             },
             "replace-credential" => Operation::ReplaceCredential(ReplaceCredential {
                 id: self.credential_id(content[0]),

@@ -1,5 +1,7 @@
 //! `holdfast collection …`
 
+mod empty;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -19,6 +21,7 @@ pub(crate) enum Collection {
     /// List the collections of the realm.
     List,
     Set(Set),
+    Empty(empty::Empty),
     Drop(Remove),
 }
 
@@ -118,6 +121,7 @@ pub(crate) struct Remove {
 pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Failure> {
     let realm = match command {
         Collection::List => current(global).await?,
+        Collection::Empty(empty) => return empty.run(global).await,
         Collection::Set(set) => {
             let declare = |config: &mut v1::RealmConfig| {
                 set.apply(config.collections.entry(set.name.clone()).or_default());

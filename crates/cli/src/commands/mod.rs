@@ -19,6 +19,7 @@ pub(crate) mod key;
 pub(crate) mod load;
 pub(crate) mod move_users;
 pub(crate) mod purpose;
+pub(crate) mod reach;
 pub(crate) mod realm;
 pub(crate) mod receipt;
 pub(crate) mod recover;

@@ -8,6 +8,7 @@ use holdfast_formats::json::ItemJson;
 use serde_json::{Value, json};
 
 use super::item::value_text;
+use crate::commands::reach::Whose;
 use crate::terminal::args::{Change, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
@@ -179,12 +180,17 @@ impl One {
             kept_session: Some(v1::KeptSession {
                 collection: self.of.collection.clone(),
                 key: kept.key,
+                required: false,
             }),
         };
-        client.end_sessions(request, &global.call()).await?;
-        output::result(global.output, &json!({ "kept": self.id }), || {
-            format!("all sessions but {} have ended", self.id)
-        })
+        let name = request.name.clone();
+        let response = client.end_sessions(request, &global.call()).await?;
+        let (collections, text) = Whose::Account(&name).told(response.reach);
+        output::result(
+            global.output,
+            &json!({ "kept": self.id, "collections": collections }),
+            || format!("the session {} stays; apart from it, {text}", self.id),
+        )
     }
 
     fn missing(&self) -> Failure {

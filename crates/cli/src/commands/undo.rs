@@ -18,7 +18,8 @@ use crate::terminal::exit::Failure;
 /// It finds the job's changes and the earlier values in the scheduled backups. A field that someone
 /// else has changed since stays as it is, and is listed. The exit code is then 7. A transaction or
 /// the move of an identifier goes back whole, or all its parts stay. To continue an interrupted
-/// undo, run the same command again.
+/// undo, run the same command again. It ends the sessions of each account that loses an identifier
+/// or a credential.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("job").required(true).multiple(true))]
 pub(crate) struct Undo {
@@ -84,8 +85,10 @@ pub(crate) async fn run(undo: &Undo, global: &Global) -> Result<(), Failure> {
     waiting.finish_and_clear();
     let mut unseen = run.unseen_collections();
     unseen.retain(|name| !undo.accept_no_feed.contains(name));
-    let total = Some(run.accounts());
+    let (total, reach) = (Some(run.accounts()), run.reach());
     undo.writing
-        .report(global, total, &unseen, async || Box::pin(run.next_round()).await)
+        .report(global, total, &unseen, Some(&reach), async || {
+            Box::pin(run.next_round()).await
+        })
         .await
 }

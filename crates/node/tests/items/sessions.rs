@@ -13,17 +13,17 @@ use crate::common::{Cluster, request_id, stored};
 
 const GONE: &str = "ITEM_NOT_FOUND";
 
-fn declared() -> Value {
+pub(super) fn declared() -> Value {
     json!({ "sessions": { "sessions": true, "defaultTtl": "1800s" }, "notes": {} })
 }
 
-async fn world(nodes: u64) -> (Cluster, Api) {
+pub(super) async fn world(nodes: u64) -> (Cluster, Api) {
     let (cluster, api) = super::world(nodes).await;
     api.set_rule(REALM, "collections", declared()).await;
     (cluster, api)
 }
 
-fn password(word: &str) -> Value {
+pub(super) fn password(word: &str) -> Value {
     json!({ "passwordHash": { "hash": invented_hash(word) } })
 }
 
@@ -61,7 +61,7 @@ impl Api {
         is_found
     }
 
-    async fn give_password(&self, name: &str, word: &str) -> Value {
+    pub(super) async fn give_password(&self, name: &str, word: &str) -> Value {
         let request = json!({ "name": name, "credential": password(word) });
         self.ok("AddCredential", request).await["credential"]["credentialId"].take()
     }

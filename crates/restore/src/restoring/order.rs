@@ -58,7 +58,7 @@ pub struct Order {
     pub sparing: Sparing,
     /// For how long nothing is purged, in milliseconds.
     pub pause_ms: u64,
-    /// Whether the sessions of the restored state go on, although some may have ended since.
+    /// Whether the sessions and codes of the restored state go on, although some have ended since.
     pub keeps_sessions: bool,
     /// Who has decided that, and why.
     pub actor: Actor,

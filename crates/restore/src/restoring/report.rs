@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{Descent, time_text};
 use holdfast_consensus::LogPosition;
-use holdfast_types::Millis;
+use holdfast_types::{Millis, RealmId, SessionReach};
 
 use super::{Change, Outcome};
 use crate::Repeated;
@@ -26,10 +26,19 @@ pub struct Report {
     pub changes: Changes,
     /// What the new cluster is. `None`: it has no purpose.
     pub descent: Option<Descent>,
-    /// Whether the sessions of the restored state go on.
-    pub has_kept_sessions: bool,
+    /// `None`: the sessions and one-time codes of the restored state go on.
+    pub ended: Option<Ended>,
     /// Whether the clusters that it replaces have a fence.
     pub is_fenced: bool,
+}
+
+/// How far a restore has ended sessions and one-time codes.
+#[derive(Debug, Clone)]
+pub struct Ended {
+    /// The collections of each realm.
+    pub realms: Vec<(RealmId, SessionReach)>,
+    /// Whether the state rules out nodes of earlier releases, which would accept the ended codes.
+    pub is_upgraded: bool,
 }
 
 /// What a restore has done about later erasures.

@@ -1,26 +1,39 @@
-//! Ends the sessions of a restored state, because it lacks the logouts that came after it.
+//! Ends the sessions and one-time codes of a restored state, because it lacks the logouts and the
+//! uses that came after it. That takes one write for each realm.
 
 use holdfast_backup::BackupError;
 use holdfast_consensus::Amending;
 use holdfast_machine::Body;
+use holdfast_markers::planted;
 use holdfast_storage::schema::realm;
-use holdfast_types::Millis;
+use holdfast_types::{Feature, Millis, SessionReach};
 
-use super::local;
+use super::{Ended, local};
 
 /// This changes the rows of the realms, so it must follow all changes of accounts.
-pub(super) async fn end_all(state: &mut Amending) -> Result<(), BackupError> {
+pub(super) async fn end_all(state: &mut Amending) -> Result<Ended, BackupError> {
     let all: Vec<_> = realm::all(&*state.view()).collect::<Result<_, _>>()?;
+    let mut ended = Ended {
+        realms: Vec::new(),
+        is_upgraded: state.state().has(Feature::CodeGenerations),
+    };
     // Nothing may be written to a realm once its purge has begun.
     for one in all
         .iter()
         .filter(|one| one.value.deletion.is_none_or(|deletion| !deletion.purged))
     {
-        let mutation = realm::end_sessions(one).map_err(local)?;
+        // A count could come again, because a node of 0.6.0 drops it from the realm's row.
+        let generation = match planted!("restore-keeps-codes") {
+            true => one.value.code_generation,
+            false => state.state().stamp.0.max(one.value.code_generation + 1),
+        };
+        let mutation = realm::end_sessions(one, generation).map_err(local)?;
         state
             .apply(Body::Mutate(mutation), Millis(0))
             .await
             .map_err(local)?;
+        let reach = SessionReach::of_realm(&one.value.config);
+        ended.realms.push((one.value.id.clone(), reach));
     }
-    Ok(())
+    Ok(ended)
 }

@@ -21,7 +21,7 @@ use crate::workload::sessions::{self, devices};
 pub(super) const WITNESS: &str = "witness";
 const COLLECTION: &str = "notes";
 /// The refusals that people may meet. They are answers, so the request is not sent again.
-const REFUSALS: [&str; 12] = [
+const REFUSALS: [&str; 13] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
     "CALLER_STOPPED",
@@ -34,6 +34,7 @@ const REFUSALS: [&str; 12] = [
     "REALM_EXISTS",
     "REALM_MIRRORED",
     "STATE_FORBIDS",
+    "VERIFICATION_CODE_EXPIRED",
 ];
 
 /// Sends a request with these fields until it has an answer. `None`: it was refused.

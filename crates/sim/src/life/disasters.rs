@@ -190,6 +190,7 @@ impl World<'_> {
         self.client.replace(self.cluster.operators_client());
         self.judge_everyone().await?;
         self.read_sessions().await?;
+        self.judge_codes().await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {
                 if !faults::add_voter(self.cluster).await {

@@ -64,7 +64,7 @@ impl World<'_> {
         self.people.borrow_mut()[who].note(side, deed);
     }
 
-    fn note_ending(&self, id: &str, invoked: u64, cause: String) {
+    pub(super) fn note_ending(&self, id: &str, invoked: u64, cause: String) {
         let ended = SessionFact::Ended {
             cause,
             ends: Ends::All,
@@ -78,6 +78,7 @@ impl World<'_> {
         let keeps = self.configuration.workload.sessions && self.below(3) == 0;
         if keeps {
             self.judge_sessions()?;
+            self.codes.borrow_mut().clear();
             self.count_fault("restore that keeps sessions");
             let now = trace::now();
             self.recorder
@@ -139,7 +140,7 @@ impl World<'_> {
     }
 }
 
-fn password(passes: u32) -> v1::Credential {
+pub(super) fn password(passes: u32) -> v1::Credential {
     let hash = format!("$argon2id$v=19$m=19456,t={passes},p=1$c2FsdHNhbHRzYWx0$c3RhbmQtaW4gZm9yIGEgaGFzaA");
     v1::Credential {
         value: Some(Value::PasswordHash(v1::PasswordHash { hash })),

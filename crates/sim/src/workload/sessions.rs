@@ -179,7 +179,7 @@ impl Service {
     }
 
     /// `Some`: the session was found.
-    pub(super) async fn look_up(&self, id: &str, key: &str) -> Option<()> {
+    pub(crate) async fn look_up(&self, id: &str, key: &str) -> Option<()> {
         let request = v1::LookupItemRequest {
             parent: self.realm.into(),
             collection: COLLECTION.into(),
@@ -305,6 +305,19 @@ impl Service {
                 is_certain: answer.is_ok(),
             },
         });
+    }
+
+    /// Records a change of credentials, if it needs its session.
+    pub(super) fn note_required<T>(
+        &self,
+        id: &str,
+        invoked: u64,
+        kept: Option<v1::KeptSession>,
+        answer: &Result<T, ClientError>,
+    ) {
+        if let Some(kept) = kept.filter(|kept| kept.required) {
+            self.note_use(id, invoked, &Ticket::Session(kept.key), answer, &ABSENT);
+        }
     }
 
     /// Records a call that needs a ticket. The `refusals` say that the ticket has ended.

@@ -49,6 +49,7 @@ pub(super) fn realm(number: u32) -> Realm {
         oldest_normalizer: 1,
         deletion: None,
         session_seed: [0; 16],
+        code_generation: 0,
     }
 }
 
@@ -348,16 +349,20 @@ pub(super) fn verification_codes() -> impl Strategy<Value = Vec<VerificationCode
         option::of(millis()),
         purpose,
         option::of(pending),
+        any::<u64>(),
     )
         .prop_map(
-            |([hash, identifier], method, expire_time, use_time, purpose, pending)| VerificationCode {
-                purpose,
-                pending,
-                hash: Secret(hash),
-                identifier,
-                method,
-                expire_time,
-                use_time,
+            |([hash, identifier], method, expire_time, use_time, purpose, pending, generation)| {
+                VerificationCode {
+                    generation,
+                    purpose,
+                    pending,
+                    hash: Secret(hash),
+                    identifier,
+                    method,
+                    expire_time,
+                    use_time,
+                }
             },
         );
     vec(code, 0..4)
@@ -604,6 +609,7 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
                 oldest_normalizer,
                 deletion: None,
                 session_seed: [0; 16],
+                code_generation: 0,
             },
         )
 }

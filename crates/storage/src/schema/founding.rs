@@ -65,6 +65,7 @@ pub fn fresh_realm(id: RealmId) -> Result<Realm, getrandom::Error> {
         oldest_normalizer: NORMALIZER_VERSION,
         deletion: None,
         session_seed: [0; 16],
+        code_generation: 0,
     })
 }
 

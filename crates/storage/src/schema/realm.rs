@@ -103,10 +103,13 @@ pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (
     (after, mutation)
 }
 
-/// The mutation that ends all sessions of a realm. The seed is random, because another generation
-/// of the cluster must not come to the same one.
-pub fn end_sessions(before: &Versioned<Realm>) -> Result<Mutation, getrandom::Error> {
-    let mut after = before.value.clone();
+/// The mutation that ends all sessions of a realm, and its codes before `code_generation`. The seed
+/// is random, because another generation of the cluster must not come to the same one.
+pub fn end_sessions(before: &Versioned<Realm>, code_generation: u64) -> Result<Mutation, getrandom::Error> {
+    let mut after = Realm {
+        code_generation,
+        ..before.value.clone()
+    };
     getrandom::fill(&mut after.session_seed)?;
     Ok(change(before, &after))
 }
@@ -202,6 +205,7 @@ pub fn encode(realm: &Realm) -> Bytes {
             true => Bytes::new(),
             false => Bytes::copy_from_slice(&realm.session_seed),
         },
+        code_generation: realm.code_generation,
         revision: realm.revision,
         // The first version is stored as 0, like a record of release 0.1.0.
         oldest_normalizer: match realm.oldest_normalizer {
@@ -269,6 +273,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
         deletion: realm.deletion.map(account::deletion_from_proto),
         revision: realm.revision,
         oldest_normalizer: realm.oldest_normalizer.max(1),
+        code_generation: realm.code_generation,
         session_seed: match realm.session_seed.is_empty() {
             true => [0; 16],
             false => array(FAMILY, "a seed of sessions", &realm.session_seed)?,
@@ -397,6 +402,12 @@ mod tests {
             ..arbitrary::realm(7)
         };
         assert!(hex(&encode(&later)).ends_with("30013802"));
+        let restored = Realm {
+            code_generation: 300,
+            ..arbitrary::realm(7)
+        };
+        assert!(hex(&encode(&restored)).ends_with("300150ac02"));
+        assert_eq!(decode(encode(&restored)), Ok(restored));
         let mut displacing = arbitrary::realm(7);
         displacing.config.displace_unverified = true;
         let rules = "2a160801100218032004280230013a024348400548065001";

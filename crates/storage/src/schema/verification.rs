@@ -33,6 +33,7 @@ pub fn encode(codes: &[VerificationCode]) -> Bytes {
             CodePurpose::Return => proto::CodePurpose::Return,
         }
         .into(),
+        generation: code.generation,
         pending: code.pending.clone().map(|pending| proto::PendingIdentifier {
             kind: pending.kind as i32,
             issuer: pending.issuer,
@@ -69,6 +70,7 @@ fn from_proto(code: proto::VerificationCode) -> Result<VerificationCode, Damaged
             Err(_) => return Err(Damaged::new(FAMILY, "a code has an unknown purpose")),
         },
         pending: code.pending.map(pending_from_proto).transpose()?,
+        generation: code.generation,
     })
 }
 
@@ -140,5 +142,10 @@ mod tests {
         };
         let pending = format!("3a2708011a01612220{}", "05".repeat(32));
         assert_eq!(hex(&encode(&[new_address])), format!("0a74{head}3003{pending}"));
+        let after_a_restore = VerificationCode {
+            generation: 300,
+            ..code(None)
+        };
+        assert_eq!(hex(&encode(&[after_a_restore])), format!("0a4c{head}40ac02"));
     }
 }

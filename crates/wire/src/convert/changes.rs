@@ -15,7 +15,7 @@ use super::{sealed, time};
 use crate::v1;
 
 /// The fields of an account that a change can name, besides single attributes and collections.
-const FIELDS: [&str; 13] = [
+const FIELDS: [&str; 14] = [
     "attributes",
     "consents",
     "credentials",
@@ -28,6 +28,7 @@ const FIELDS: [&str; 13] = [
     "locale",
     "merged_into",
     "restrictions",
+    "sessions",
     "time_zone",
 ];
 

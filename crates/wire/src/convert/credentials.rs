@@ -10,8 +10,8 @@ use holdfast_accounts::normalize::check_issuer;
 use holdfast_accounts::{LoginName, NewCredential, Operation, ReplaceCredential};
 use holdfast_types::{
     Account, AccountId, Actor, Credential, CredentialId, CredentialKind, CredentialValue, Identifier,
-    IdentifierKind, ItemPlace, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId, RecoveryCode,
-    Rejection, Secret, Totp, TotpAlgorithm,
+    IdentifierKind, ItemPlace, KeptSession, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId,
+    RecoveryCode, Rejection, Secret, Totp, TotpAlgorithm,
 };
 
 pub use self::logins::{complete_login, record_login};
@@ -36,12 +36,14 @@ pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest,
     let new = credential.and_then(|credential| new_credential(&mut check, "credential", credential));
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
+    let kept_session = kept_session(&mut check, message.kept_session);
     let operation = request_id
         .zip(new)
         .map(|(request_id, new)| Operation::AddCredential {
             id: CredentialId::of_request(request_id),
             new,
             etag: etag(message.account_etag),
+            kept_session,
         });
     finish(check, name, request_id, actor, operation)
 }
@@ -120,11 +122,18 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRe
     finish(check, name, request_id, actor, operation)
 }
 
-pub(super) fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<ItemPlace> {
-    let v1::KeptSession { collection, key } = message?;
+pub(super) fn kept_session(check: &mut Check, message: Option<v1::KeptSession>) -> Option<KeptSession> {
+    let v1::KeptSession {
+        collection,
+        key,
+        required,
+    } = message?;
     check.collection("kept_session.collection", &collection);
     check.item_key("kept_session.key", &key);
-    Some(ItemPlace { collection, key })
+    Some(KeptSession {
+        place: ItemPlace { collection, key },
+        is_required: required,
+    })
 }
 
 /// A ListCredentials request.

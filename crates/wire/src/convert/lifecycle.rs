@@ -146,6 +146,14 @@ pub fn end_sessions(message: v1::EndSessionsRequest) -> Result<WriteRequest, Rej
     super::mutations::finish(check, name, request_id, actor, Some(operation))
 }
 
+/// The message that says which collections the end of all sessions has reached.
+pub fn reach_to_message(reach: holdfast_types::SessionReach) -> v1::SessionReach {
+    v1::SessionReach {
+        reached_collections: reach.reached,
+        unreached_collections: reach.unreached,
+    }
+}
+
 /// Reads a MergeAccounts request.
 pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest, Rejection> {
     const FIELD: &str = "merged_account";

@@ -60,6 +60,10 @@ impl Problem {
 
 /// The refusal of the step at `index`.
 pub(super) fn refused(obstacle: ItemObstacle, index: u32, operation: &Operation) -> Problem {
+    if operation.required_session().is_some() {
+        let why = "the session has ended, or is that of another account; the person must log in again";
+        return about("kept_session", Problem::new(Reason::ItemNotFound, why));
+    }
     let problem = Problem::of_item(obstacle);
     let step = operation
         .transaction()

@@ -4,13 +4,15 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
+use crate::commands::reach::Whose;
 use crate::terminal::args::{Change, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
 /// Log a person out everywhere.
 ///
-/// This ends the account's sessions in all collections that are declared with --sessions.
+/// This ends the account's sessions in all collections that are declared with --sessions, and
+/// changes its session stamp. It names what it does not reach, such as plain collections.
 #[derive(Debug, Args)]
 pub(crate) struct EndSessions {
     /// Id of the account.
@@ -30,8 +32,7 @@ pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Fa
         kept_session: None,
     };
     let response = global.client()?.end_sessions(request, &global.call()).await?;
-    let document = json!({ "name": name, "revision": response.revision });
-    output::result(global.output, &document, || {
-        format!("the sessions of {name} have ended")
-    })
+    let (collections, text) = Whose::Account(&name).told(response.reach);
+    let document = json!({ "name": name, "revision": response.revision, "collections": collections });
+    output::result(global.output, &document, || text)
 }

@@ -61,6 +61,8 @@ pub(crate) async fn run(command: &Where, global: &Global) -> Result<(), Failure>
     )?;
     command
         .writing
-        .report(global, None, &[], async || Box::pin(matching.next_round()).await)
+        .report(global, None, &[], None, async || {
+            Box::pin(matching.next_round()).await
+        })
         .await
 }

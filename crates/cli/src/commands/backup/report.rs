@@ -3,15 +3,19 @@
 use std::path::Path;
 
 use holdfast_backup::{Descent, shell_word, time_text};
-use holdfast_restore::{Change, Changes, Ending, Erased, Outcome, Repeated, Report};
+use holdfast_restore::{Change, Changes, Ended, Ending, Erased, Outcome, Repeated, Report};
 use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
 
 use super::Desk;
+use crate::commands::reach::{STAMP, Whose};
+
+const ACCESS: &str = "certificates that were revoked after the restored moment work again; revoke them anew, and \
+                      redo later changes of roles and stops of callers";
 
 /// A report as fields of a JSON document, and as lines.
 pub(crate) struct Told {
-    fields: [(&'static str, Value); 4],
+    fields: [(&'static str, Value); 6],
     pub(crate) text: String,
 }
 
@@ -21,21 +25,18 @@ impl Told {
         let (erasures, erased) = erasures(&report.erased);
         let (left_out, named) = changes(&report.changes, &desk.left_out.path.to_string_lossy());
         let (purpose, meant) = purpose(report);
-        let (sessions, about_sessions) = match report.has_kept_sessions {
-            true => (
-                "kept",
-                "sessions go on, also those that were logged out or ended after the restored moment",
-            ),
-            false => ("ended", "the sessions in collections of sessions have ended"),
-        };
+        let (collections, about_sessions) = sessions(report.ended.as_ref());
+        let fate = report.ended.as_ref().map_or("kept", |_| "ended");
         Told {
             fields: [
                 ("erasures", erasures),
                 ("left_out", left_out),
                 ("purpose", purpose),
-                ("sessions", sessions.into()),
+                ("sessions", fate.into()),
+                ("codes", fate.into()),
+                ("collections", collections),
             ],
-            text: format!("{erased}\n{named}\n{about_sessions}{meant}"),
+            text: format!("{erased}\n{named}\n{about_sessions}\n{ACCESS}{meant}"),
         }
     }
 
@@ -72,6 +73,45 @@ pub(super) fn ending(report: &Report, directory: &Path, now: Millis) -> (Value, 
     };
     let document = json!({ "complete": is_complete, "cluster_id": cluster_id, "known_until": until });
     (document, text)
+}
+
+/// The collections of each realm, and what has become of sessions and one-time codes.
+fn sessions(ended: Option<&Ended>) -> (Value, String) {
+    let Some(Ended { realms, is_upgraded }) = ended else {
+        let text = "sessions go on, also those that were logged out or ended after the restored moment; one-time \
+                    codes that were used since work again";
+        return (Value::Null, text.to_owned());
+    };
+    let (mut document, mut lines) = (json!({}), Vec::new());
+    let reaches_any = realms.iter().any(|(_, reach)| !reach.reached.is_empty());
+    if !reaches_any {
+        lines.push(
+            "no stored session has ended, because no collection is declared with --sessions".to_owned(),
+        );
+    }
+    for (id, reach) in realms {
+        let name = format!("realms/{id}");
+        let whose = Whose::Realm(&name);
+        lines.extend(match reach.reached.is_empty() {
+            true => whose.unreached(reach),
+            false => whose.lines(reach),
+        });
+        document[&name] = whose.document(reach);
+    }
+    lines.push(STAMP.to_owned());
+    lines.push(
+        "one-time codes have ended, apart from those that only verify an address, so links to sign up, log in or \
+         reset a password must be sent again; codes that are kept as items survive, also used ones"
+            .to_owned(),
+    );
+    if !is_upgraded {
+        lines.push(
+            "the upgrade of this state to 0.7.0 is not final: run no node of an earlier release, which would accept \
+             the ended codes"
+                .to_owned(),
+        );
+    }
+    (document, lines.join("\n"))
 }
 
 fn purpose(report: &Report) -> (Value, String) {

@@ -83,8 +83,8 @@ pub(crate) struct Restoring {
     /// that has begun ends, and no rule for retention applies.
     #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
     pause_purges: Option<Duration>,
-    /// Let the sessions of the restored moment go on, even those that were logged out or ended
-    /// since. Only a repeated ban or revocation ends them again.
+    /// Let the sessions and one-time codes of the restored moment go on, even those that were ended
+    /// or used since. Only a repeated ban or revocation ends those sessions again.
     #[arg(long, requires = "reason")]
     keep_sessions: bool,
     /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.

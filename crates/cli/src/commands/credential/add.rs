@@ -57,6 +57,7 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
         request_id: add.change.request_id(),
         context: add.change.why.context(),
         account_etag: String::new(),
+        kept_session: None,
     };
     let response = global.client()?.add_credential(request, &global.call()).await?;
     let credential = response.credential.ok_or_else(|| {

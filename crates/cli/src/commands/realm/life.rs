@@ -9,6 +9,7 @@ use holdfast_wire::convert::time;
 use serde_json::json;
 
 use super::show;
+use crate::commands::reach::Whose;
 use crate::terminal::args::{Global, Why, duration_with_unit, not_empty, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
@@ -132,7 +133,8 @@ impl Undelete {
 
 /// Log out everybody in a realm.
 ///
-/// This ends the sessions in all its collections that are declared with --sessions.
+/// This ends the sessions in all its collections that are declared with --sessions, and changes all
+/// session stamps. It names what it does not reach, such as plain collections.
 #[derive(Debug, Args)]
 pub(crate) struct EndSessions {
     /// Its name.
@@ -152,13 +154,16 @@ impl EndSessions {
             confirm: self.confirm.clone(),
             context: self.why.context(),
         };
-        global
+        let response = global
             .client()?
             .end_realm_sessions(request, &global.call())
             .await?;
-        output::result(global.output, &serde_json::json!({ "name": name }), || {
-            format!("the sessions of {name} have ended")
-        })
+        let (collections, text) = Whose::Realm(&name).told(response.reach);
+        output::result(
+            global.output,
+            &json!({ "name": name, "collections": collections }),
+            || text,
+        )
     }
 }
 

@@ -3,15 +3,17 @@
 use std::num::NonZeroU32;
 
 use clap::Args;
-use holdfast_types::counted;
+use holdfast_types::{SessionReach, counted};
 use holdfast_undo::{Change, Edit, Error, Field, Outcome, Writer};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use super::sources::cluster;
+use crate::commands::reach::{CODES, STAMP, Whose};
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::{output, progress};
+use crate::terminal::output::{self, Format};
+use crate::terminal::progress;
 
 /// Whether and how fast to write.
 #[derive(Debug, Args)]
@@ -55,12 +57,13 @@ impl Writing {
     }
 
     /// Prints each change of each round, and a summary. Fails if a field is left, or if there are
-    /// `unseen` collections, in which one may be left.
+    /// `unseen` collections, in which one may be left. Only an undo has a `reach`.
     pub(crate) async fn report(
         &self,
         global: &Global,
         total: Option<u64>,
         unseen: &[String],
+        reach: Option<&SessionReach>,
         mut next_round: impl AsyncFnMut() -> Result<Option<Vec<Edit>>, Error>,
     ) -> Result<(), Failure> {
         let template = match total {
@@ -73,6 +76,7 @@ impl Writing {
             unseen.len() as u64,
             0_u64,
         );
+        let mut ended = 0;
         while let Some(edits) = next_round().await.map_err(|error| self.broken_off(error))? {
             for edit in &edits {
                 let fields_before = fields;
@@ -85,13 +89,20 @@ impl Writing {
                     }
                 }
                 changed += u64::from(fields > fields_before);
+                ended += u64::from(edit.ends_sessions);
+                if edit.ends_sessions && !self.quiet {
+                    bar.suspend(|| self.print_ending(global, &edit.account))?;
+                }
             }
             bar.inc(edits.len() as u64);
         }
         let matched = bar.position();
         bar.finish_and_clear();
         unseen.iter().try_for_each(|name| print_unseen(global, name))?;
-        let summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
+        let mut summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
+        if let Some(reach) = reach {
+            summary["sessions"] = self.tell_of_sessions(global, reach, ended)?;
+        }
         output::result(global.output, &summary, || {
             let matched = counted(matched, "account matches", "accounts match");
             let what = format!(
@@ -105,18 +116,47 @@ impl Writing {
                 (false, _) => format!("{matched}; --apply would change {what}"),
             }
         })?;
-        let left = Failure::new(
-            Exit::PartlyRejected,
-            counted(conflicts, "conflict is left", "conflicts are left"),
-        );
-        match (conflicts, unseen.join(",").as_str()) {
-            (0, _) => Ok(()),
-            (_, "") => Err(left),
-            (_, names) => Err(left.hint(format!(
-                "changes in collections without a feed are neither found nor undone: {names}; if the job \
-                 made none there, or they may stay, add --accept-no-feed {names}"
-            ))),
+        refuse_conflicts(conflicts, unseen)
+    }
+
+    fn print_ending(&self, global: &Global, account: &str) -> Result<(), Failure> {
+        let outcome = if self.apply { "changed" } else { "planned" };
+        let line = json!({ "field": "sessions", "from": null, "to": null, "account_id": account, "outcome": outcome });
+        output::result(global.output, &line, || {
+            format!("{outcome:<8}  {account}  sessions end")
+        })
+    }
+
+    /// Says which sessions an undo reaches, and returns that as JSON.
+    fn tell_of_sessions(&self, global: &Global, reach: &SessionReach, ended: u64) -> Result<Value, Failure> {
+        let any = global.account_name("ACCOUNT");
+        let (whose, mut lines) = (Whose::Account(&any), Vec::new());
+        if ended > 0 {
+            let accounts = counted(ended, "account", "accounts");
+            lines.push(match (reach.reached.join(", ").as_str(), self.apply) {
+                ("", _) => format!(
+                    "no collection is declared with --sessions, so only the session stamp changes for {accounts}"
+                ),
+                (names, true) => format!("the sessions of {accounts} have ended in: {names}"),
+                (names, false) => format!("--apply would end the sessions of {accounts} in: {names}"),
+            });
+            lines.extend(whose.unreached(reach));
+            lines.extend([CODES, STAMP].map(String::from));
         }
+        let realm = global.realm_name();
+        let realm = realm.trim_start_matches("realms/");
+        let ending_all = format!("holdfast realm end-sessions {realm} --confirm {realm}");
+        lines.push(format!(
+            "not reached: sessions that the job itself has made, which an undo cannot find; after a \
+             break-in, run `{ending_all}`"
+        ));
+        if global.output != Format::Json {
+            output::line(&lines.join("\n"))?;
+        }
+        let mut document = whose.document(reach);
+        document["accounts"] = ended.into();
+        document["after_a_break_in"] = ending_all.into();
+        Ok(document)
     }
 
     /// Earlier rounds may have changed accounts, so the failure must not say that nothing has.
@@ -131,6 +171,21 @@ impl Writing {
         }
         Failure::new(Exit::UnknownOutcome, failure.message)
             .hint("run the same command again: it changes only what is still missing")
+    }
+}
+
+fn refuse_conflicts(conflicts: u64, unseen: &[String]) -> Result<(), Failure> {
+    let left = Failure::new(
+        Exit::PartlyRejected,
+        counted(conflicts, "conflict is left", "conflicts are left"),
+    );
+    match (conflicts, unseen.join(",").as_str()) {
+        (0, _) => Ok(()),
+        (_, "") => Err(left),
+        (_, names) => Err(left.hint(format!(
+            "changes in collections without a feed are neither found nor undone: {names}; if the job \
+                 made none there, or they may stay, add --accept-no-feed {names}"
+        ))),
     }
 }
 

@@ -4,7 +4,6 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 
 use super::credentials::credential;
-use super::endings::keeping;
 use super::{Person, Side};
 use crate::history::LoginFact;
 use crate::trace;
@@ -93,13 +92,15 @@ impl Person {
     /// `kept`: the key of a session that stays.
     pub(super) async fn change_password(&mut self, side: Side, kept: Option<String>) -> Option<()> {
         let id = self.read_password(side).await?.credential_id;
-        let (kept_session, ends) = keeping(kept);
+        let (kept_session, ends) = self.keeping(kept);
         let request = v1::ReplaceCredentialRequest {
-            kept_session,
+            kept_session: kept_session.clone(),
             ..self.new_password_for(side, id)
         };
         let (invoked, account) = (trace::now(), self.pair.account(side));
         let answer = self.client.replace_credential(request, &self.options).await;
+        self.sessions
+            .note_required(&account, invoked, kept_session, &answer);
         self.sessions
             .note_ending(&account, invoked, "new password", ends, &answer);
         answer.ok()?;

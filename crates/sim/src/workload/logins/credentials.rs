@@ -7,7 +7,6 @@ use holdfast_client::v1;
 use holdfast_client::v1::credential::Value;
 use holdfast_client::v1::record_login_request::Used;
 
-use super::endings::keeping;
 use super::{Pair, Person, Side};
 use crate::history::LoginFact;
 use crate::trace;
@@ -165,17 +164,19 @@ impl Person {
     pub(super) async fn revoke_and_add(&mut self, side: Side, kept: Option<String>) -> Option<()> {
         let credential = self.pick(side).await?;
         let (kind, owner) = self.pair.source(&credential.value?)?;
-        let (kept_session, ends) = keeping(kept);
+        let (kept_session, ends) = self.keeping(kept);
         let request = v1::RevokeCredentialRequest {
             name: self.name(side),
             credential_id: credential.credential_id,
             request_id: self.request_id(),
             context: None,
             account_etag: String::new(),
-            kept_session,
+            kept_session: kept_session.clone(),
         };
         let (invoked, account) = (trace::now(), self.pair.account(side));
         let answer = self.client.revoke_credential(request, &self.options).await;
+        self.sessions
+            .note_required(&account, invoked, kept_session, &answer);
         self.sessions
             .note_ending(&account, invoked, "revocation", ends, &answer);
         answer.ok()?;
@@ -203,6 +204,7 @@ impl Person {
             request_id: self.request_id(),
             context: None,
             account_etag: String::new(),
+            kept_session: None,
         };
         self.client
             .add_credential(request, &self.options)

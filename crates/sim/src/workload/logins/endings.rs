@@ -23,14 +23,19 @@ fn ban_prefix(side: Side) -> String {
     format!("ban_{side}_")
 }
 
-/// The session that a change keeps, as a request names it and as the judge does.
-pub(super) fn keeping(key: Option<String>) -> (Option<v1::KeptSession>, Ends) {
-    let ends = key.clone().map(Ticket::Session).map_or(Ends::All, Ends::AllBut);
-    let collection = COLLECTION.into();
-    (key.map(|key| v1::KeptSession { collection, key }), ends)
-}
-
 impl Person {
+    /// The session that a change keeps, as a request names it and as the judge does. Half of them
+    /// are required.
+    pub(super) fn keeping(&mut self, key: Option<String>) -> (Option<v1::KeptSession>, Ends) {
+        let ends = key.clone().map(Ticket::Session).map_or(Ends::All, Ends::AllBut);
+        let kept = key.map(|key| v1::KeptSession {
+            collection: COLLECTION.into(),
+            key,
+            required: self.dice.percent(50),
+        });
+        (kept, ends)
+    }
+
     /// The judge of logins expects its own sessions to stay, so only the last steps may delete.
     pub(super) async fn use_sessions(&mut self, may_delete: bool, until: Instant) {
         for _ in 0..if may_delete { LAST_STEPS } else { STEPS } {
@@ -139,7 +144,8 @@ impl Person {
     }
 
     async fn end_sessions(&mut self, side: Side, kept: Option<String>) -> Option<()> {
-        let (kept_session, ends) = keeping(kept.filter(|_| self.dice.percent(50)));
+        let kept = kept.filter(|_| self.dice.percent(50));
+        let (kept_session, ends) = self.keeping(kept);
         let request = v1::EndSessionsRequest {
             name: self.name(side),
             request_id: self.request_id(),

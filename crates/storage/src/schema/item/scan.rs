@@ -28,6 +28,8 @@ pub enum Scope<'a> {
     Accounts,
     /// The items of one account.
     Account(&'a AccountId),
+    /// The same, from the last to the first.
+    AccountBackwards(&'a AccountId),
     /// Some items of one account in one collection.
     Keys(&'a AccountId, &'a str, KeyRange<'a>),
 }
@@ -73,9 +75,13 @@ pub fn scan<'v>(
     let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
         Scope::Accounts => return Box::new(of_accounts(view, realm, after).map(read)),
-        Scope::Account(id) => {
+        Scope::Account(id) | Scope::AccountBackwards(id) => {
             let prefix = credential::key_beside(realm, id, SUFFIX);
-            (prefix.clone(), end_of(&prefix), false)
+            (
+                prefix.clone(),
+                end_of(&prefix),
+                matches!(scope, Scope::AccountBackwards(_)),
+            )
         }
         Scope::Keys(id, collection, range) => {
             let [prefix, start, end] = [range.prefix, range.start, range.end]

@@ -10,6 +10,8 @@ import dev.holdfast.v1.RevokeCredentialRequest;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import java.util.function.Supplier;
 
 /** Changes the credentials of accounts. Only {@link Logins} returns their secrets. */
 public final class Credentials {
@@ -18,24 +20,37 @@ public final class Credentials {
   /** Null: no session stays. */
   private final KeptSession kept;
 
+  /** The check before each change. Null: the session is not required. */
+  private final Supplier<Pending<Void>> check;
+
   Credentials(Holdfast holdfast) {
-    this(holdfast, null);
+    this(holdfast, null, null);
   }
 
-  private Credentials(Holdfast holdfast, KeptSession kept) {
+  private Credentials(Holdfast holdfast, KeptSession kept, Supplier<Pending<Void>> check) {
     this.holdfast = holdfast;
     this.kept = kept;
+    this.check = check;
   }
 
   /**
-   * The same for a person who changes their own credentials. Replacing or revoking one ends all
-   * sessions of the account except this one.
+   * The same for a person who changes their own credentials. Each change fails with ITEM_NOT_FOUND
+   * unless this session is valid at that moment, so a thief cannot overwrite the owner's reset. The
+   * session outlives the change.
+   *
+   * <p>Until the upgrade to 0.7.0 is final, each change fails with UPGRADE_UNFINISHED.
+   */
+  public Credentials requiring(Sessions sessions, String token) {
+    KeptSession required = named(sessions, token).toBuilder().setRequired(true).build();
+    return new Credentials(holdfast, required, () -> sessions.requiring(token));
+  }
+
+  /**
+   * The same, whose changes do not end this session. They take effect even if it has ended, so
+   * prefer {@link #requiring}.
    */
   public Credentials keeping(Sessions sessions, String token) {
-    if (!sessions.holdfast.realmName().equals(holdfast.realmName())) {
-      throw new IllegalArgumentException("the sessions must belong to " + holdfast.realmName());
-    }
-    return new Credentials(holdfast, sessions.kept(token));
+    return new Credentials(holdfast, named(sessions, token), null);
   }
 
   /** Adds a credential, and returns its ID. That is empty if a late retry finds it revoked. */
@@ -83,7 +98,7 @@ public final class Credentials {
     return rehashing(login, hash).handOver();
   }
 
-  /** Sets the hash of the password, whether or not the account has one. */
+  /** Sets the hash of the password, whether or not the account has one. Its sessions end. */
   public void setPassword(String accountId, String hash) {
     setting(accountId, new Factor.Password(hash)).await();
   }
@@ -124,13 +139,32 @@ public final class Credentials {
     return listing(accountId).handOver();
   }
 
+  private KeptSession named(Sessions sessions, String token) {
+    if (!sessions.holdfast.realmName().equals(holdfast.realmName())) {
+      throw new IllegalArgumentException("the sessions must belong to " + holdfast.realmName());
+    }
+    return sessions.kept(token);
+  }
+
+  /** A node of 0.6.0 would ignore that the session is required, so the check rules those out. */
+  private <T> Pending<T> changing(Function<Holdfast, Pending<T>> change) {
+    if (check == null) {
+      return change.apply(holdfast);
+    }
+    Holdfast client = holdfast.inThisTrace();
+    return holdfast.pending(check.get().then(valid -> change.apply(client).result()).result());
+  }
+
   private Pending<String> adding(String accountId, String displayName, Factor factor) {
     var request =
         AddCredentialRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
             .setCredential(Factors.write(displayName, factor));
-    return holdfast
-        .start(CredentialServiceGrpc.getAddCredentialMethod(), request.build(), false)
+    if (kept != null) {
+      request.setKeptSession(kept);
+    }
+    var method = CredentialServiceGrpc.getAddCredentialMethod();
+    return changing(client -> client.start(method, request.build(), false))
         .map(added -> added.getCredential().getCredentialId());
   }
 
@@ -141,7 +175,7 @@ public final class Credentials {
         Set.of("ETAG_MISMATCH", "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND"),
         client -> client.credentials().listing(accountId),
         (client, all) -> {
-          Credentials credentials = new Credentials(client.get(), kept);
+          Credentials credentials = new Credentials(client.get(), kept, check);
           for (StoredCredential<?> old : all) {
             if (old.factor() instanceof Factor.Password) {
               return credentials.replacing(accountId, old, password);
@@ -184,9 +218,11 @@ public final class Credentials {
   }
 
   private Pending<Void> sending(ReplaceCredentialRequest.Builder request) {
-    return holdfast
-        .start(CredentialServiceGrpc.getReplaceCredentialMethod(), request.build(), false)
-        .done();
+    if (check != null) {
+      request.setKeptSession(kept);
+    }
+    var method = CredentialServiceGrpc.getReplaceCredentialMethod();
+    return changing(client -> client.start(method, request.build(), false)).done();
   }
 
   private Pending<Void> revoking(String accountId, String id) {
@@ -197,9 +233,8 @@ public final class Credentials {
     if (kept != null) {
       request.setKeptSession(kept);
     }
-    return holdfast
-        .start(CredentialServiceGrpc.getRevokeCredentialMethod(), request.build(), false)
-        .done();
+    var method = CredentialServiceGrpc.getRevokeCredentialMethod();
+    return changing(client -> client.start(method, request.build(), false)).done();
   }
 
   private Pending<List<StoredCredential<?>>> listing(String accountId) {

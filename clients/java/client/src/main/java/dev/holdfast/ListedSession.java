@@ -5,7 +5,7 @@ import java.time.Instant;
 /**
  * One of a person's devices.
  *
- * @param id stays the same when the session gets a new token. It lets nobody in
+ * @param id stays the same when the session gets a new token. It cannot be used to authenticate
  * @param lastUseTime its last slide or other write
  * @param item has the session's value
  */

@@ -40,6 +40,15 @@ public final class Sessions {
   private static final Failure NO_STAMP =
       unfinished("the login record has no session stamp: the upgrade to 0.6.0 is not final");
   private static final Failure NOT_FINAL = unfinished("the upgrade to 0.7.0 is not final");
+  private static final Failure ENDED =
+      new Failure(
+          Code.NOT_FOUND,
+          "ITEM_NOT_FOUND",
+          "the session has ended",
+          Map.of(),
+          Map.of(),
+          null,
+          true);
 
   final Holdfast holdfast;
   private final Items items;
@@ -271,6 +280,19 @@ public final class Sessions {
 
   KeptSession kept(String token) {
     return KeptSession.newBuilder().setCollection(items.collection).setKey(keyOf(token)).build();
+  }
+
+  /** Fails unless the session is valid, and every node would enforce {@code required}. */
+  Pending<Void> requiring(String token) {
+    return new Sessions(items)
+        .checking(token)
+        .map(
+            session -> {
+              if (session.orElseThrow(() -> HoldfastException.of(ENDED)).id().isEmpty()) {
+                throw HoldfastException.of(NOT_FINAL);
+              }
+              return null;
+            });
   }
 
   private static Failure unfinished(String why) {

@@ -235,6 +235,28 @@ class StoredSessionsTest {
   }
 
   @Test
+  void onlyAValidSessionChangesCredentialsIfItIsRequired() {
+    String id = ada().password().orElseThrow().id();
+    String ended = logIn(web);
+    web.endEverywhere("ada");
+    holdfast.accounts().create("bob", account -> account.email("bob@example.com"));
+    // This one passes the library's own check, so only the node can refuse it.
+    var bob = holdfast.logins().find("bob@example.com").orElseThrow();
+    for (String token : List.of(ended, web.begin(bob, "google", "1").token().text())) {
+      Credentials thief = credentials.requiring(web, token);
+      assertReason("ITEM_NOT_FOUND", () -> thief.setPassword("ada", NEW));
+      assertReason("ITEM_NOT_FOUND", () -> thief.add("ada", Factor.RecoveryCodes.of(List.of(NEW))));
+      assertReason("ITEM_NOT_FOUND", () -> thief.rename("ada", id, "mine"));
+      assertReason("ITEM_NOT_FOUND", () -> thief.revoke("ada", id));
+    }
+    String own = logIn(web);
+    credentials.requiring(web, own).revoke("ada", id);
+    String other = web.begin(ada(), "google", "1").token().text();
+    credentials.requiring(web, own).setPassword("ada", NEW);
+    assertTrue(web.check(own).isPresent() && web.check(other).isEmpty());
+  }
+
+  @Test
   void otherCollectionsFailClosed() {
     var plain = Collection.newBuilder().setUniqueKeys(true).build();
     var kept = Collection.newBuilder().setSessions(true);

@@ -1,0 +1,104 @@
+//! What the commands that end sessions say about the ways in that they reach, and the others.
+
+use holdfast_backup::shell_word;
+use holdfast_client::v1;
+use holdfast_types::SessionReach;
+use serde_json::{Value, json};
+
+/// A line for those who keep their sessions elsewhere.
+pub(crate) const STAMP: &str =
+    "a new session stamp ends the sessions of Keycloak, and of others that compare it";
+/// A line for the commands that end no codes.
+pub(crate) const CODES: &str =
+    "not reached: one-time codes that were already sent; a new password ends those of its account";
+
+/// Whose sessions a command ends.
+#[derive(Clone, Copy)]
+pub(crate) enum Whose<'a> {
+    /// Those of the account with this resource name.
+    Account(&'a str),
+    /// Those of the realm with this resource name.
+    Realm(&'a str),
+}
+
+impl Whose<'_> {
+    /// The command that deletes its items in a collection.
+    fn emptying(self, collection: &str) -> String {
+        match self {
+            Whose::Account(name) => format!("holdfast item delete {} {collection} --all", shell_word(name)),
+            Whose::Realm(name) => {
+                let realm = name.strip_prefix("realms/").unwrap_or(name);
+                format!("holdfast collection empty {collection} --confirm {collection} --realm {realm}")
+            }
+        }
+    }
+
+    /// The collections as JSON.
+    pub(crate) fn document(self, reach: &SessionReach) -> Value {
+        let unreached = reach.unreached.iter();
+        let unreached = unreached.map(|name| json!({ "collection": name, "command": self.emptying(name) }));
+        json!({ "reached": reach.reached, "not_reached": Vec::from_iter(unreached) })
+    }
+
+    /// A line for each collection that is not reached.
+    pub(crate) fn unreached(self, reach: &SessionReach) -> Vec<String> {
+        let line = |name: &String| {
+            format!(
+                "not reached: the plain collection {name}; if it has sessions or login tokens, they work until you \
+                 run `{}`",
+                self.emptying(name)
+            )
+        };
+        reach.unreached.iter().map(line).collect()
+    }
+
+    /// A line for the collections that were reached, and those of [`Self::unreached`].
+    pub(crate) fn lines(self, reach: &SessionReach) -> Vec<String> {
+        let (Whose::Account(name) | Whose::Realm(name)) = self;
+        let first = match reach.reached.join(", ").as_str() {
+            "" => format!(
+                "no stored session of {name} has ended, because no collection is declared with --sessions"
+            ),
+            names => format!("the sessions of {name} have ended in: {names}"),
+        };
+        [vec![first], self.unreached(reach)].concat()
+    }
+
+    /// What `end-sessions` says. Nodes before release 0.7.0 send no `reach`.
+    pub(crate) fn told(self, reach: Option<v1::SessionReach>) -> (Value, String) {
+        let (Whose::Account(name) | Whose::Realm(name)) = self;
+        let reach = reach.map(|reach| SessionReach {
+            reached: reach.reached_collections,
+            unreached: reach.unreached_collections,
+        });
+        let mut lines = match &reach {
+            Some(reach) => self.lines(reach),
+            None => vec![
+                format!(
+                    "the sessions of {name} have ended only in collections that are declared with --sessions"
+                ),
+                format!(
+                    "not reached: plain collections, which this node is too old to name; see `holdfast collection \
+                     list`, and run `{}` for each one with sessions",
+                    self.emptying("COLLECTION")
+                ),
+            ],
+        };
+        lines.push(CODES.to_owned());
+        lines.push(STAMP.to_owned());
+        (json!(reach.map(|reach| self.document(&reach))), lines.join("\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_node_leads_to_no_claim_about_plain_collections() {
+        let (document, text) = Whose::Account("realms/r/accounts/ann").told(None);
+        assert!(document.is_null());
+        assert!(text.contains("not reached: plain collections"), "{text}");
+        assert!(text.contains("`holdfast item delete realms/r/accounts/ann COLLECTION --all`"));
+    }
+}

@@ -1,0 +1,151 @@
+//! An intruder's session after the owner or support has acted. Calls go to a follower.
+
+use std::time::Duration;
+
+use holdfast_accounts::testing::invented_hash;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::sessions::{declared, password, world};
+use super::{ANN, BOB, REALM};
+use crate::common::json::Api;
+use crate::common::{request_id, stored};
+
+fn required(key: &str) -> Value {
+    json!({ "collection": "sessions", "key": key, "required": true })
+}
+
+/// Each way to change the credentials of Ann, who has the password `id`.
+fn changes(id: &Value, session: &Value) -> [(&'static str, Value); 3] {
+    let codes = json!({ "recoveryCodes": { "codes": [{ "hash": invented_hash("code") }] } });
+    [
+        ("AddCredential", json!({ "credential": codes })),
+        (
+            "ReplaceCredential",
+            json!({ "credentialId": id, "credential": password("next") }),
+        ),
+        ("RevokeCredential", json!({ "credentialId": id })),
+    ]
+    .map(|(verb, mut request)| {
+        (request["name"], request["keptSession"]) = (ANN.into(), session.clone());
+        (verb, request)
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_valid_session_changes_credentials_if_it_is_required() {
+    let (_cluster, api) = world(3).await;
+    let id = api.give_password(ANN, "old").await;
+    api.log_in(ANN, "thief").await;
+    let reset = json!({ "name": ANN, "credentialId": id, "credential": password("reset") });
+    api.ok("ReplaceCredential", reset).await;
+    api.log_in(ANN, "expired").await;
+    sleep(Duration::from_secs(1_810)).await;
+    api.log_in(BOB, "bob").await;
+    let before = api.ok("ListCredentials", json!({ "name": ANN })).await;
+    for key in ["thief", "expired", "bob", "never"] {
+        for (verb, request) in changes(&id, &required(key)) {
+            let refused = api.call(verb, request).await.unwrap_err();
+            assert_eq!(refused.reason, "ITEM_NOT_FOUND", "{verb} {key}");
+            assert_eq!(refused.metadata["field"], "kept_session");
+        }
+    }
+    let after = api.ok("ListCredentials", json!({ "name": ANN })).await;
+    assert_eq!(before["credentials"], after["credentials"]);
+
+    api.log_in(ANN, "owner").await;
+    for (verb, mut request) in changes(&id, &required("owner")) {
+        request["requestId"] = request_id().into();
+        api.ok(verb, request.clone()).await;
+        assert!(api.has_session(ANN, "owner").await, "{verb}");
+        request["keptSession"]["required"] = false.into();
+        assert_eq!(api.fails(verb, request).await, "REQUEST_ID_REUSED", "{verb}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_password_ends_sessions_unless_a_merge_brings_it() {
+    let (_cluster, api) = world(1).await;
+    for key in ["stranger", "owner"] {
+        api.log_in(ANN, key).await;
+    }
+    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": required("owner") });
+    api.ok("AddCredential", first).await;
+    assert!(api.has_session(ANN, "owner").await && !api.has_session(ANN, "stranger").await);
+
+    api.log_in(BOB, "bob").await;
+    api.ok("MergeAccounts", json!({ "name": BOB, "mergedAccount": ANN }))
+        .await;
+    assert!(api.has_session(BOB, "bob").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_session_can_be_required_until_the_upgrade_is_final() {
+    let mut cluster = stored::of_level(6).await;
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    let api = Api::of(&cluster, cluster.follower());
+    api.set_rule(REALM, "collections", declared()).await;
+    api.account(REALM, "ann").await;
+    api.log_in(ANN, "own").await;
+    let kept = json!({ "collection": "sessions", "key": "own" });
+    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": kept });
+    let id = api.ok("AddCredential", first).await["credential"]["credentialId"].take();
+    for node in 1..=3 {
+        for (verb, request) in changes(&id, &required("own")) {
+            let refused = Api::of(&cluster, node).fails(verb, request).await;
+            assert_eq!(refused, "UPGRADE_UNFINISHED", "{verb}");
+        }
+    }
+    api.ok("FinalizeUpgrade", json!({})).await;
+    for (verb, request) in changes(&id, &required("own")) {
+        api.ok(verb, request).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_shows_ended_sessions_before_and_after_their_rows_go() {
+    let (_cluster, api) = world(1).await;
+    for (name, key) in [(ANN, "a"), (ANN, "b"), (ANN, "c"), (BOB, "bob")] {
+        api.log_in(name, key).await;
+    }
+    api.put(ANN, "notes/n", 2).await;
+    api.ok("PlaceLegalHold", json!({ "name": ANN, "caseReference": "c" }))
+        .await;
+    assert!(api.list(ANN, "_held", "").await.is_empty());
+    for name in [ANN, BOB] {
+        api.ok("AddRestriction", json!({ "name": name, "code": "fraud" }))
+            .await;
+    }
+    let ended = ["sessions/a/1=1", "sessions/b/2=1", "sessions/c/3=1"];
+    for _ in 0..2 {
+        assert_eq!(api.list(ANN, "_held", "").await, ended);
+        assert_eq!(api.list(&format!("{REALM}/accounts/-"), "_held", "").await, ended);
+        assert_eq!(api.list(ANN, "_held", "sessions/b").await, ended[1..2]);
+        let backwards = api.list_with(ANN, "_held", json!({ "descending": true })).await;
+        assert!(backwards.iter().rev().eq(ended), "{backwards:?}");
+        assert!(api.list(BOB, "_held", "").await.is_empty());
+        sleep(Duration::from_secs(1_900)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_sessions_is_in_the_history_and_names_its_reach() {
+    let (_cluster, api) = world(3).await;
+    let mut all = declared();
+    all["plain"] = json!({ "uniqueKeys": true });
+    all["tokens"] = json!({ "secret": true });
+    all["guests"] = json!({ "owner": "COLLECTION_OWNER_REALM", "defaultTtl": "60s" });
+    api.set_rule(REALM, "collections", all).await;
+    let reach = |unreached| json!({ "reachedCollections": ["sessions"], "unreachedCollections": unreached });
+    let ended = api.ok("EndSessions", json!({ "name": ANN })).await;
+    assert_eq!(ended["reach"], reach(json!(["plain", "tokens"])));
+    let ended = api
+        .ok("EndRealmSessions", json!({ "name": REALM, "confirm": "default" }))
+        .await;
+    assert_eq!(ended["reach"], reach(json!(["guests", "plain", "tokens"])));
+    let history = api.ok("ListAccountChanges", json!({ "name": ANN })).await;
+    assert_eq!(history["changes"][0]["fields"], json!(["sessions"]));
+}

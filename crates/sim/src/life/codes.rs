@@ -1,0 +1,134 @@
+//! People without a password, who log in by mailed codes. One signs up before each checkpoint.
+//!
+//! After a restore or a recovery, no earlier code works, and a new one does. A first password ends
+//! the sessions that began without it.
+
+use holdfast_client::v1;
+
+use super::calls::change;
+use super::sessions::password;
+use super::{Judged, World};
+use crate::judges::Violation;
+use crate::privacy::{REALM, name};
+use crate::trace;
+
+const JUDGE: &str = "codes";
+const LOG_IN: i32 = v1::CodePurpose::LogIn as i32;
+
+/// An account and its unused code.
+pub(super) type Mailed = (String, String);
+
+fn email(id: &str) -> String {
+    format!("{id}@example.org")
+}
+
+impl World<'_> {
+    /// Leaves a code that a restore of the next checkpoint must end.
+    pub(super) async fn mail_a_code(&self) -> Judged {
+        if self.configuration.workload.sessions {
+            let id = Box::pin(self.sign_up_by_mail()).await?;
+            Box::pin(self.set_first_password(&id)).await?;
+            let mailed = Box::pin(self.new_code(id)).await?;
+            self.codes.borrow_mut().push(mailed);
+        }
+        Ok(())
+    }
+
+    /// Tries all earlier codes on the new cluster, and then a new one.
+    pub(super) async fn judge_codes(&self) -> Judged {
+        let earlier = self.codes.borrow().clone();
+        for mailed in &earlier {
+            if Box::pin(self.redeem(mailed)).await? {
+                let why = format!("the code of {} has outlived a restore", mailed.0);
+                return Err(Violation::new(JUDGE, why));
+            }
+        }
+        if self.configuration.workload.sessions {
+            let id = Box::pin(self.sign_up_by_mail()).await?;
+            let mailed = Box::pin(self.new_code(id)).await?;
+            if !Box::pin(self.redeem(&mailed)).await? {
+                let why = format!("the new code of {} is refused after a restore", mailed.0);
+                return Err(Violation::new(JUDGE, why));
+            }
+        }
+        Ok(())
+    }
+
+    async fn sign_up_by_mail(&self) -> Judged<String> {
+        let id = format!("mailed-{}", trace::now());
+        let identifiers = vec![v1::Identifier {
+            kind: v1::IdentifierKind::Email.into(),
+            value: email(&id),
+            ..Default::default()
+        }];
+        let account = v1::Account {
+            identifiers,
+            ..Default::default()
+        };
+        change!(
+            self,
+            create_account,
+            CreateAccountRequest {
+                parent: REALM.into(),
+                account_id: id.clone(),
+                account: Some(account)
+            }
+        );
+        Ok(id)
+    }
+
+    async fn set_first_password(&self, id: &str) -> Judged {
+        let mut service = self.service(self.below(usize::MAX) as u64);
+        let session = Box::pin(service.step(id)).await;
+        let invoked = trace::now();
+        let added = change!(
+            self,
+            add_credential,
+            AddCredentialRequest {
+                name: name(id),
+                credential: Some(password(2))
+            }
+        );
+        if added.is_some() {
+            self.note_ending(id, invoked, "first password".into());
+        }
+        if let Some(key) = session {
+            Box::pin(service.look_up(id, &key)).await;
+        }
+        Ok(())
+    }
+
+    async fn new_code(&self, id: String) -> Judged<Mailed> {
+        let identifier = v1::IdentifierReference {
+            kind: v1::IdentifierKind::Email.into(),
+            value: email(&id),
+            ..Default::default()
+        };
+        let created = change!(
+            self,
+            create_verification_code,
+            CreateVerificationCodeRequest {
+                name: name(&id),
+                identifier: Some(identifier),
+                method: "email_link".into(),
+                purpose: LOG_IN
+            }
+        );
+        let created = created.ok_or_else(|| Violation::new(JUDGE, format!("{id} gets no code")))?;
+        Ok((id, created.code))
+    }
+
+    /// Whether the code lets its holder in.
+    async fn redeem(&self, (id, code): &Mailed) -> Judged<bool> {
+        let redeemed = change!(
+            self,
+            redeem_verification_code,
+            RedeemVerificationCodeRequest {
+                name: name(id),
+                code: code.clone(),
+                purpose: LOG_IN
+            }
+        );
+        Ok(redeemed.is_some())
+    }
+}

@@ -1,0 +1,77 @@
+//! An undo logs out whoever came in by the job's identifiers.
+
+use super::{Stage, call};
+
+/// Gives an account a session with its id as the key.
+async fn log_in(stage: &Stage, id: &str) {
+    let (client, name) = (stage.cluster.client(), format!("realms/default/accounts/{id}"));
+    let stamp = call!(client, get_login_record, { "name": name })
+        .unwrap()
+        .session_stamp;
+    let name = format!("{name}/collections/sessions/items/{id}");
+    call!(client, put_item, { "name": name, "json": "1", "sessionStamp": stamp }).unwrap();
+}
+
+async fn logged_in(stage: &Stage) -> Vec<String> {
+    let parent = "realms/default/accounts/-/collections/sessions";
+    let items = call!(stage.cluster.client(), list_items, { "parent": parent })
+        .unwrap()
+        .items;
+    let key = |name: &str| name.rsplit('/').next().unwrap().to_owned();
+    let mut ids: Vec<_> = items.iter().map(|item| key(&item.name)).collect();
+    ids.sort();
+    ids
+}
+
+async fn change_address(stage: &Stage, id: &str, change: &str, actor: &str) {
+    let address =
+        serde_json::json!({ "kind": "IDENTIFIER_KIND_EMAIL", "value": format!("{id}@stranger.example") });
+    let name = format!("realms/default/accounts/{id}");
+    call!(stage.cluster.client(), change_identifiers, { "name": name, "changes": [{ change: address }], "context": { "actor": actor } })
+        .unwrap();
+}
+
+#[tokio::test]
+async fn an_account_that_loses_an_identifier_of_the_job_is_logged_out_once() {
+    let (mut stage, people) = (Stage::start(1).await, ["ada", "bob", "cy", "dee"]);
+    let rules = "collection set sessions --sessions --default-ttl 30m
+collection set plain --unique-keys true --feed true";
+    stage.script("", rules).await;
+    for id in people {
+        stage
+            .ok(&format!("account create --id {id} --email {id}@example.com"))
+            .await;
+    }
+    stage.back_up().await;
+    for id in ["ada", "bob", "cy"] {
+        change_address(&stage, id, "add", "job").await;
+    }
+    stage.ok("account update dee --locale de --actor job").await;
+    for id in people {
+        log_in(&stage, id).await;
+    }
+    // An undo that was interrupted right after a removal, and a job that has covered its tracks.
+    change_address(&stage, "bob", "remove", "undo").await;
+    change_address(&stage, "cy", "remove", "job").await;
+
+    let planned = stage.ok("UNDO --by-actor job --output human").await.stdout;
+    assert_eq!(logged_in(&stage).await, people);
+    let said = stage
+        .ok("UNDO --by-actor job --apply --output human")
+        .await
+        .stdout;
+    assert_eq!(logged_in(&stage).await, ["dee"]);
+    assert!(planned.contains("planned   bob  sessions end"), "{planned}");
+    for part in [
+        "the sessions of 3 accounts have ended in: sessions",
+        "`holdfast item delete realms/default/accounts/ACCOUNT plain --all`",
+        "`holdfast realm end-sessions default --confirm default`",
+    ] {
+        assert!(said.contains(part), "{said}");
+    }
+
+    log_in(&stage, "ada").await;
+    let again = stage.ok("UNDO --by-actor job --apply").await.json();
+    assert_eq!(again["sessions"]["accounts"], 0);
+    assert_eq!(logged_in(&stage).await, ["ada", "dee"]);
+}
