@@ -183,7 +183,9 @@ test("a required session must be valid at the change", async (t) => {
   const own = await logIn();
   await credentials.revoke("ada", password.id, { keep: await web.required(own) });
   await assert.rejects(credentials.setPassword("ada", OLD, { keep }), ended);
-  const other = await web.begin(await read(), "google", 1);
+  const record = await client.logins.find(email);
+  assert.ok(record);
+  const other = await web.begin(record, "google", 1);
   await credentials.setPassword("ada", OLD, { keep: await web.required(own) });
   assert.ok(await web.check(own));
   assert.equal(await web.check(other.token), undefined);
