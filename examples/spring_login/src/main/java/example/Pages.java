@@ -3,7 +3,9 @@ package example;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.spring.HoldfastLogins;
 import dev.holdfast.spring.HoldfastUser;
+import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpSession;
+import org.springframework.security.core.AuthenticationException;
 import org.springframework.security.core.annotation.AuthenticationPrincipal;
 import org.springframework.stereotype.Controller;
 import org.springframework.ui.Model;
@@ -17,6 +19,7 @@ import org.springframework.web.servlet.mvc.support.RedirectAttributes;
 @Controller
 class Pages {
   private static final int PASSWORD_LENGTH_MIN = 12;
+  private static final String TOO_SHORT = "Use at least " + PASSWORD_LENGTH_MIN + " characters.";
 
   private final Registration registration;
   private final HoldfastLogins logins;
@@ -79,7 +82,7 @@ class Pages {
       HttpSession session,
       RedirectAttributes next) {
     if (password.length() < PASSWORD_LENGTH_MIN) {
-      model.addAttribute("problem", "Use at least " + PASSWORD_LENGTH_MIN + " characters.");
+      model.addAttribute("problem", TOO_SHORT);
       return "password";
     }
     if (!registration.setPassword(link, password)) {
@@ -90,6 +93,26 @@ class Pages {
     session.invalidate();
     next.addFlashAttribute("notice", "Your password is set.");
     return "redirect:/login";
+  }
+
+  /** The store refuses the change if this session ends meanwhile, as after the owner's reset. */
+  @PostMapping("/change-password")
+  String changePassword(
+      @RequestParam String old,
+      @RequestParam String password,
+      HttpServletRequest request,
+      RedirectAttributes next) {
+    if (password.length() < PASSWORD_LENGTH_MIN) {
+      next.addFlashAttribute("problem", TOO_SHORT);
+      return "redirect:/";
+    }
+    try {
+      logins.changePassword(request, old, password);
+      next.addFlashAttribute("notice", "Your password is changed.");
+    } catch (AuthenticationException refused) {
+      next.addFlashAttribute("problem", "The current password is wrong.");
+    }
+    return "redirect:/";
   }
 
   @PostMapping("/logout-everywhere")

@@ -5,6 +5,7 @@ import static org.springframework.security.config.Customizer.withDefaults;
 import dev.holdfast.Holdfast;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
+import dev.holdfast.passwords.Passwords;
 import dev.holdfast.spring.AccountAuthorities;
 import dev.holdfast.spring.Device;
 import dev.holdfast.spring.ExternalSignUp;
@@ -143,9 +144,18 @@ public class Everything {
     };
   }
 
+  /** In a change of the password, it runs after the check of the session. */
   @Bean
-  CompromisedPasswordChecker leaks() {
-    return password -> new CompromisedPasswordDecision(password.equals("leaked"));
+  CompromisedPasswordChecker leaks(Holdfast client) {
+    return password -> {
+      String[] words = password.split(" ");
+      switch (words[0]) {
+        case "ended" -> client.sessions("logins").endEverywhere(words[1]);
+        case "reset" -> client.credentials().setPassword(words[1], Passwords.hash("correct horse"));
+        default -> {}
+      }
+      return new CompromisedPasswordDecision(password.equals("leaked"));
+    };
   }
 
   /** Each call asks for its trace once. */

@@ -1,6 +1,5 @@
 package dev.holdfast.spring;
 
-import dev.holdfast.Credentials;
 import dev.holdfast.Holdfast;
 import dev.holdfast.ListedSession;
 import dev.holdfast.LoginRecord;
@@ -141,8 +140,8 @@ public final class HoldfastLogins implements ApplicationContextAware {
    * Replaces the password of the person who is logged in. This session goes on under a new ID, and
    * all others end.
    *
-   * @throws AuthenticationException if the old password is wrong, or the new one is empty or has
-   *     leaked
+   * @throws AuthenticationException if the old password is wrong, the new one is empty or has
+   *     leaked, or the session has ended during this request
    */
   public void changePassword(HttpServletRequest request, String oldPassword, String newPassword) {
     // This fails outside a chain for accounts.
@@ -152,13 +151,9 @@ public final class HoldfastLogins implements ApplicationContextAware {
       throw new BadCredentialsException("A password is empty");
     }
     HttpSession session = request.getSession(false);
-    Credentials credentials = holdfast.credentials();
-    if (session != null) {
-      credentials = credentials.keeping(sessions(), session.getId());
-    }
     try {
       new PasswordProvider(admissions.get(), false)
-          .change(credentials, user.getUsername(), oldPassword, newPassword);
+          .change(user, session == null ? null : session.getId(), oldPassword, newPassword);
     } catch (InternalAuthenticationServiceException failed) {
       throw CurrentRequest.get().forController(failed);
     }

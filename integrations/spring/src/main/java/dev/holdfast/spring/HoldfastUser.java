@@ -26,6 +26,9 @@ public class HoldfastUser extends User {
   /** False once it was stored and read, until the store has confirmed it. */
   transient volatile boolean isConfirmed = true;
 
+  /** The ID of the session from which this request has read it. Null after a login. */
+  transient volatile String sessionId;
+
   /** The released wiring stores this in place of a stamp. */
   volatile String passwordVersion;
 
@@ -49,6 +52,7 @@ public class HoldfastUser extends User {
     this(original.getUsername(), original.displayName, authorities, original.stamp);
     passwordVersion = original.passwordVersion;
     cookieKey = original.cookieKey;
+    sessionId = original.sessionId;
   }
 
   /** The account's display name at the time of the login. */

@@ -2,8 +2,10 @@ package dev.holdfast.spring;
 
 import dev.holdfast.Credentials;
 import dev.holdfast.Factor;
+import dev.holdfast.HoldfastException;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
+import dev.holdfast.Sessions;
 import dev.holdfast.passwords.Passwords;
 import java.util.Objects;
 import java.util.Optional;
@@ -37,19 +39,40 @@ final class PasswordProvider extends AbstractUserDetailsAuthenticationProvider {
     // retrieveUser has checked the password.
   }
 
-  /** Replaces a right password, even one that has leaked. */
-  void change(Credentials credentials, String id, String oldPassword, String newPassword) {
+  /** Replaces a right password, even one that has leaked. {@code sessionId} may be null. */
+  void change(HoldfastUser user, String sessionId, String oldPassword, String newPassword) {
     checks.refuseIfLeaked(newPassword);
     checks.decide(
         () -> {
-          LoginRecord login = admissions.logins().findById(id).orElse(null);
+          LoginRecord login = admissions.logins().findById(user.getUsername()).orElse(null);
           if (!isRight(login, oldPassword)) {
             return Optional.empty();
           }
-          var next = new Factor.Password(Passwords.hash(newPassword));
-          credentials.replace(id, login.password().orElseThrow(), next);
+          replace(login, new Factor.Password(Passwords.hash(newPassword)), user, sessionId);
           return Optional.of(login);
         });
+  }
+
+  /** A login that comes from a stored session needs that session until the change is made. */
+  private void replace(
+      LoginRecord login, Factor.Password next, HoldfastUser user, String sessionId) {
+    Credentials credentials = admissions.holdfast().credentials();
+    Sessions sessions =
+        admissions.holdfast().sessions(admissions.properties().session().collection());
+    var old = login.password().orElseThrow();
+    if (user.sessionId != null) {
+      try {
+        credentials.requiring(sessions, user.sessionId).replace(login.accountId(), old, next);
+        return;
+      } catch (HoldfastException refused) {
+        // Until the upgrade to 0.7.0 is final, only the old password's etag guards the change.
+        if (!refused.reason().equals("UPGRADE_UNFINISHED")) {
+          throw refused;
+        }
+      }
+    }
+    (sessionId == null ? credentials : credentials.keeping(sessions, sessionId))
+        .replace(login.accountId(), old, next);
   }
 
   private Optional<HoldfastUser> logIn(String typed, String password) {

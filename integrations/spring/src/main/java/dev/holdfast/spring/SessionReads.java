@@ -90,6 +90,7 @@ record SessionReads(
       }
       accounts.put(user.getUsername(), account.get());
       user.isConfirmed = true;
+      user.sessionId = values.getId();
     }
     for (SecurityContext context : SessionLogins.contextsOf(values).values()) {
       Optional<Authentication> login;

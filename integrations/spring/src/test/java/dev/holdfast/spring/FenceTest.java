@@ -27,6 +27,7 @@ class FenceTest {
   private final UUID cluster = UUID.randomUUID();
   private Processes processes;
   private Map<String, String> variables;
+  private String metrics;
 
   @Test
   void itsHealthIsDownAndLoginsEndWith503() throws Exception {
@@ -43,6 +44,7 @@ class FenceTest {
         Site.Device atTheForm = site.device();
         atTheForm.get("/login");
         Processes.await("health", () -> health(context).health().getStatus() == Status.UP);
+        Processes.await("readiness", () -> readiness().equals("ready\n"));
 
         configure("new", UUID.randomUUID());
         Processes.await("a backup", () -> run("backup list place").contains(cluster.toString()));
@@ -52,12 +54,17 @@ class FenceTest {
         String form = "username=ada@example.com&password=correct+horse";
         assertThat(List.of(atTheForm.post("/login", form), site.device().get("/login")))
             .containsOnly("status 503");
+        assertEquals("status 503", readiness());
       }
     }
   }
 
   private static HealthIndicator health(ConfigurableApplicationContext context) {
     return context.getBean("holdfastHealthIndicator", HealthIndicator.class);
+  }
+
+  private String readiness() throws Exception {
+    return new Site("http://" + metrics, () -> {}).device().get("/readyz");
   }
 
   private String startCluster() throws Exception {
@@ -77,6 +84,7 @@ class FenceTest {
       ports.add("127.0.0.1:" + Processes.freePort());
     }
     String addresses = "client = '%s', admin = '%s', peer = '%s'".formatted(ports.toArray());
+    metrics = id == cluster ? ports.get(3) : metrics;
     String members = id == cluster ? ", initial_members = [{ id = 1, " + addresses + " }]" : "";
     Files.writeString(
         directory.resolve(name + ".toml"),

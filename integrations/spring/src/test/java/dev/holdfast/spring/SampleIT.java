@@ -50,6 +50,7 @@ class SampleIT {
       signUp();
       logInAndOut();
       reset();
+      changePassword();
       leaveAndReturn();
       monitor();
       assertThat(log())
@@ -103,6 +104,16 @@ class SampleIT {
     browser.with(before).open(home).assertSays(OUT);
     logIn(FIRST).assertSays("is wrong");
     logIn(SECOND).assertSays(IN);
+  }
+
+  private void changePassword() throws Exception {
+    Cookie phone = browser.cookie("sid");
+    logIn(SECOND).type("old", FIRST).type("password", FIRST);
+    browser.press("Change password").assertSays("current password is wrong");
+    browser.type("old", SECOND).type("password", FIRST);
+    browser.press("Change password").assertSays("Your password is changed").assertSays(IN);
+    browser.with(phone).open(home).assertSays(OUT);
+    logIn(FIRST).assertSays(IN);
   }
 
   private void leaveAndReturn() throws Exception {

@@ -68,6 +68,7 @@ final class Ways {
     Map.<String, Executable>of(
             "a second factor", this::noWaySkipsASecondFactor,
             "a change of the password", this::aNewPasswordKeepsOnlyThisDevice,
+            "a late change of the password", this::aSessionThatHasJustEndedChangesNoPassword,
             "devices", this::aPersonLogsOutTheirOwnDevices,
             "tokens", this::aTokenWorksOnceAndOnlyForItsAddress,
             "issuers", this::onlyASubjectLeadsToAnAccount,
@@ -168,6 +169,17 @@ final class Ways {
     assertEquals(in(id), site.device().logIn(id, "s").who());
     assertEquals("changed", laptop.post("/password", "old=correct+horses&next=another"));
     assertEquals(in(id), laptop.who());
+  }
+
+  /** The thief even knows the password that the owner's reset sets. */
+  private void aSessionThatHasJustEndedChangesNoPassword() throws Exception {
+    for (String event : List.of("ended", "reset")) {
+      String id = person(Way.PASSWORD);
+      Site.Device thief = logIn(Way.PASSWORD, id);
+      String form = "old=correct+horse&next=" + event + "+" + id;
+      assertEquals("BadCredentialsException", thief.post("/password", form), event);
+      assertEquals(List.of(OUT, in(id)), List.of(thief.who(), logIn(Way.PASSWORD, id).who()));
+    }
   }
 
   private void aPersonLogsOutTheirOwnDevices() throws Exception {
