@@ -12,6 +12,8 @@
 
   <properties>
     <keycloak.version>26.7.3</keycloak.version>
+    <!-- The release of Spring Boot that the starter depends on. -->
+    <boot.version>3.5.16</boot.version>
     <keycloak.home>${project.build.directory}/dependency/keycloak-${keycloak.version}</keycloak.home>
     <keycloak.jars>${keycloak.home}/lib/lib/main/org.keycloak.keycloak</keycloak.jars>
   </properties>
@@ -74,6 +76,19 @@
       <groupId>dev.holdfast</groupId>
       <artifactId>testing</artifactId>
       <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <!-- TakeoverIT runs Spring applications beside Keycloak. -->
+    <dependency>
+      <groupId>dev.holdfast</groupId>
+      <artifactId>holdfast-spring-boot-starter</artifactId>
+      <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-web</artifactId>
+      <version>${boot.version}</version>
       <scope>test</scope>
     </dependency>
     <dependency>

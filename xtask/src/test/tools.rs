@@ -35,7 +35,7 @@ static TOOLS: &[Tool] = &[
     ("clients-short e2e-short clients e2e promise", Debian("postgresql"), "type initdb || ls /usr/lib/postgresql/*/bin/initdb"),
     ("e2e", Debian("nats-server"), "type nats-server || ls /usr/sbin/nats-server"),
     ("e2e", Debian("pgbouncer"), "type pgbouncer || ls /usr/sbin/pgbouncer"),
-    ("e2e-short e2e pods", Debian("openssl"), "type openssl"),
+    ("e2e-short clients e2e pods", Debian("openssl"), "type openssl"),
     ("e2e", Debian("prometheus"), "type promtool"),
     ("clients-short e2e-short clients e2e promise", Debian("chromium chromium-driver"), "type chromium chromedriver"),
     ("clients-short e2e-short clients e2e release:libraries promise", Debian("python3-venv python3-pip"), "python3 -c 'import ensurepip, pip'"),

@@ -85,7 +85,8 @@ final class Keycloak {
         "*=");
     Processes.await("Keycloak", () -> !server.isAlive() || logIn());
     assertTrue(server.isAlive(), log());
-    admin("PUT", "/master", Map.of("accessTokenLifespan", 3_600));
+    // The administrator's token and its session must outlast all tests on a busy machine.
+    admin("PUT", "/master", Map.of("accessTokenLifespan", 14_400, "ssoSessionIdleTimeout", 14_400));
     logIn();
     if (isPair) {
       Process second = start(otherAddress, url);
@@ -271,7 +272,12 @@ final class Keycloak {
 
   /** Runs commands of a page, with this cluster and its files in place of the examples. */
   void run(String script) throws Exception {
-    Map<String, String> variables = new HashMap<>(cluster.variables());
+    run(cluster.variables(), script);
+  }
+
+  /** The same, where {@code holdfast} calls the cluster of these variables. */
+  void run(Map<String, String> target, String script) throws Exception {
+    Map<String, String> variables = new HashMap<>(target);
     variables.putAll(
         Map.of(
             "KC_OPTS",

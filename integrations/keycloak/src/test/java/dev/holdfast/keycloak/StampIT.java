@@ -211,6 +211,7 @@ class StampIT {
                 assertEquals("in", visit.open(other(followed).address("auth", "")).page());
                 followed.admin("PUT", path + "/reset-password", Map.of("value", password));
               }
+              followed.admin("PUT", path + "/disable-credential-types", List.of("password"));
               followed.admin("PUT", path, Map.of("credentials", List.of(app("totp"), hash("new"))));
               followed.admin("PUT", path + "/disable-credential-types", List.of("otp"));
               followed.admin("DELETE", path + "/federated-identity/google", "");
