@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_accounts::ChangeKind;
+use holdfast_accounts::{ChangeKind, SESSIONS_FIELD};
 use holdfast_client::v1;
 use holdfast_formats::json::account_id;
 use holdfast_storage::schema::{account, ledger};
@@ -10,11 +10,12 @@ use holdfast_types::{AccountId, Millis};
 use holdfast_wire::convert::changes;
 
 use crate::archive::Archive;
+use crate::blame::names;
 use crate::field::is_same;
 use crate::survey::{Event, Survey};
 use crate::timeline::Timeline;
 use crate::trails::Trails;
-use crate::{Backups, Change, Cluster, Error, Job};
+use crate::{Backups, Change, Cluster, Error, Field, Job, Outcome};
 
 /// An account at some moment, and what has happened to it since.
 pub struct Past {
@@ -90,6 +91,13 @@ impl Past {
             entry
                 .changes
                 .retain(|change| !is_same(change.from.as_ref(), change.to.as_ref()));
+            let sessions = Field::Other(SESSIONS_FIELD.into());
+            if entry.events.iter().any(|event| names(event, &sessions)) {
+                entry.changes.push(Change {
+                    outcome: Outcome::Done,
+                    ..Change::planned(sessions, None, None)
+                });
+            }
             past.steps.push(PastChange {
                 events: entry.events.iter().map(message).collect(),
                 changes: Some(entry.changes),

@@ -170,7 +170,7 @@ async fn a_second_factor_stays_until_one_of_another_kind_is_back() {
     stage.ok(&format!("{undo} --restore-credentials")).await;
     assert_eq!(
         writes(&stage, "ada", &since).await,
-        ["+credentials.totp", "-credentials.passkey"]
+        ["+credentials.totp", "-credentials.passkey", "-sessions"]
     );
 }
 
