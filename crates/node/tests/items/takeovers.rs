@@ -59,7 +59,11 @@ async fn only_a_valid_session_changes_credentials_if_it_is_required() {
         api.ok(verb, request.clone()).await;
         assert!(api.has_session(ANN, "owner").await, "{verb}");
         request["keptSession"]["required"] = false.into();
-        assert_eq!(api.fails(verb, request).await, "REQUEST_ID_REUSED", "{verb}");
+        assert_eq!(
+            api.fails(verb, request).await,
+            "REQUEST_ID_REUSED request_id",
+            "{verb}"
+        );
     }
 }
 
