@@ -13,7 +13,7 @@ use crate::archive::Archive;
 use crate::blame::names;
 use crate::field::is_same;
 use crate::survey::{Event, Survey};
-use crate::timeline::Timeline;
+use crate::timeline::{Entry, Timeline};
 use crate::trails::Trails;
 use crate::{Backups, Change, Cluster, Error, Field, Job, Outcome};
 
@@ -88,16 +88,7 @@ impl Past {
             if entry.events.is_empty() {
                 continue;
             }
-            entry
-                .changes
-                .retain(|change| !is_same(change.from.as_ref(), change.to.as_ref()));
-            let sessions = Field::Other(SESSIONS_FIELD.into());
-            if entry.events.iter().any(|event| names(event, &sessions)) {
-                entry.changes.push(Change {
-                    outcome: Outcome::Done,
-                    ..Change::planned(sessions, None, None)
-                });
-            }
+            show_changes(&mut entry);
             past.steps.push(PastChange {
                 events: entry.events.iter().map(message).collect(),
                 changes: Some(entry.changes),
@@ -140,6 +131,20 @@ impl Past {
         }
         let why = "at that time, the account was merged with one that has been purged since";
         self.account = Err(Error::NotFound(why.into()));
+    }
+}
+
+/// Drops the changes of only a time, and adds an end of sessions, which no field shows.
+fn show_changes(entry: &mut Entry) {
+    entry
+        .changes
+        .retain(|change| !is_same(change.from.as_ref(), change.to.as_ref()));
+    let sessions = Field::Other(SESSIONS_FIELD.into());
+    if entry.events.iter().any(|event| names(event, &sessions)) {
+        entry.changes.push(Change {
+            outcome: Outcome::Done,
+            ..Change::planned(sessions, None, None)
+        });
     }
 }
 
