@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -20,6 +21,11 @@ const READS_MAX: usize = 256;
 /// A thread gets as many reads as take about this long. Waking one costs more than reading a file
 /// that the operating system has cached.
 const THREAD_WORTH: Duration = Duration::from_micros(500);
+/// The CPU time of a read and of its share of the request, roughly. A read that takes ten times as
+/// long mostly waits, so a core can serve ten threads. Further threads would only take memory.
+const READ_CPU_TIME: Duration = Duration::from_micros(40);
+/// If no read ends for this long, the threads wait for a stalled disk and leave the cores free.
+const STALL: Duration = Duration::from_millis(20);
 
 /// Whether this thread may wait for a file, because it runs no tasks. Those for bulk work do not.
 pub(crate) fn may_wait() -> bool {
@@ -37,7 +43,7 @@ pub(crate) fn beside_other_tasks<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// The threads that read rows from files. All requests share them: a thread takes the next reads
-/// from a queue, and another one is woken only if there is enough work for it.
+/// from a queue, and another one is woken only if there is enough work and CPU time for it.
 ///
 /// Calls that are ready to run queue their reads before any thread is woken, and get their rows
 /// together. So the misses of a batch cost one hand-over, not one for each call.
@@ -45,6 +51,7 @@ pub(crate) struct Readers {
     places: Arc<Semaphore>,
     /// How long recent reads took on average, nanoseconds.
     read_nanos: Arc<AtomicU64>,
+    cores: usize,
     queue: Arc<Mutex<Queue>>,
 }
 
@@ -59,6 +66,8 @@ struct Queue {
     /// The reads that wait or are in progress.
     unfinished: usize,
     threads: usize,
+    /// When a part last ended, or the first thread began.
+    progress: Option<Instant>,
     /// Here, so that others deliver them if the next read of their thread waits for the disk.
     finished: Vec<Delivery>,
 }
@@ -79,7 +88,8 @@ fn read_parts(queue: &Mutex<Queue>) {
         let delivery = MutexGuard::unlocked(&mut queue, || catch_unwind(AssertUnwindSafe(part)));
         queue.finished.extend(delivery);
         queue.unfinished -= reads;
-        if queue.parts.is_empty() || since.elapsed() >= THREAD_WORTH {
+        let now = *queue.progress.insert(Instant::now());
+        if queue.parts.is_empty() || now - since >= THREAD_WORTH {
             deliver(&mut queue);
             since = Instant::now();
         }
@@ -101,6 +111,7 @@ impl Readers {
         Readers {
             places: Arc::new(Semaphore::new(READS_MAX)),
             read_nanos: Arc::new(AtomicU64::new(nanos(THREAD_WORTH))),
+            cores: available_parallelism().map_or(2, usize::from),
             queue: Arc::default(),
         }
     }
@@ -113,7 +124,14 @@ impl Readers {
         };
         let mut queue = self.queue.lock();
         deliver(&mut queue);
-        let wanted = queue.unfinished.div_ceil(self.reads_per_thread());
+        let now = Instant::now();
+        if queue.threads == 0 {
+            queue.progress = Some(now);
+        }
+        let mut wanted = queue.unfinished.div_ceil(self.reads_per_thread());
+        if queue.progress.is_some_and(|progress| now - progress < STALL) {
+            wanted = wanted.min(self.threads_max());
+        }
         let more = wanted.saturating_sub(queue.threads).min(queue.parts.len());
         queue.threads += more;
         drop(queue);
@@ -171,6 +189,15 @@ impl Readers {
         Some(results)
     }
 
+    /// How many threads keep all cores busy.
+    fn threads_max(&self) -> usize {
+        let per_core = self
+            .read_nanos
+            .load(Ordering::Relaxed)
+            .div_ceil(nanos(READ_CPU_TIME));
+        usize::try_from(per_core).map_or(READS_MAX, |per_core| per_core.max(1).saturating_mul(self.cores))
+    }
+
     fn reads_per_thread(&self) -> usize {
         let reads = nanos(THREAD_WORTH) / self.read_nanos.load(Ordering::Relaxed).max(1);
         usize::try_from(reads).unwrap_or(usize::MAX).max(1)
@@ -187,6 +214,14 @@ mod tests {
     use std::task::Poll;
 
     use super::*;
+
+    fn on_two_cores(read_nanos: u64) -> Readers {
+        Readers {
+            read_nanos: Arc::new(read_nanos.into()),
+            cores: 2,
+            ..Readers::new()
+        }
+    }
 
     #[test]
     fn other_tasks_run_while_a_thread_waits_for_the_disk() {
@@ -209,7 +244,33 @@ mod tests {
             all_begun.wait();
             *item
         };
-        assert_eq!(Readers::new().read_all(&items, read).await.unwrap(), items);
+        assert_eq!(
+            on_two_cores(1_000_000).read_all(&items, read).await.unwrap(),
+            items
+        );
+    }
+
+    #[tokio::test]
+    async fn a_backlog_of_quick_reads_gets_one_thread_for_each_core() {
+        let readers = on_two_cores(20_000);
+        let threads = readers.read_all(&[(); 4_000], |()| std::thread::current().id());
+        let threads = std::collections::HashSet::<_>::from_iter(threads.await.unwrap());
+        assert!(threads.len() <= 2, "{}", threads.len());
+    }
+
+    #[tokio::test]
+    async fn quick_reads_go_on_while_all_threads_are_stalled() {
+        let (readers, disk) = (on_two_cores(20_000), Arc::new(tokio::sync::RwLock::new(())));
+        let stall = disk.clone().write_owned().await;
+        let stalled = readers.read_all(&[(); 50], move |()| drop(disk.blocking_read()));
+        let quick = async {
+            tokio::time::sleep(2 * STALL).await;
+            let quick = tokio::time::timeout(Duration::from_secs(20), readers.read_all(&[()], |()| ()));
+            let read = quick.await;
+            drop(stall);
+            read
+        };
+        assert_eq!(tokio::join!(stalled, quick).1, Ok(Some(vec![()])));
     }
 
     #[tokio::test]
