@@ -130,7 +130,10 @@ fn carry_out(pieces: &Mutex<mpsc::Receiver<Piece>>, is_low: bool) {
         BEGAN.set(is_low.then(Instant::now));
         // After a panic, the caller gets no result and panics as well.
         drop(catch_unwind(AssertUnwindSafe(piece)));
-        thread::yield_now();
+        // A thread that yields loses the rest of its time slice, so urgent steps would fall behind.
+        if is_low {
+            thread::yield_now();
+        }
     }
 }
 
