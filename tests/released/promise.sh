@@ -140,9 +140,6 @@ adapt_java_tests() {
     local spring=integrations/spring/src/test/java/dev/holdfast/spring
     local keycloak=integrations/keycloak/src/test/java/dev/holdfast/keycloak
     rm -f $spring/SessionCodecTest.java
-    # Since 0.7.0, an application must say that it means a bean of staff for every filter chain.
-    [[ $version != 0.[56].0 ]] ||
-        sed -i 's/"--holdfast.timeout=1m",/& "--holdfast.security.wiring=0.5.0",/' $spring/OwnBeansTest.java
     case $version in
     0.6.0)
         sed -i 's/new SessionCollections(client, properties),/& () -> new PresentAuthorities(PresentAuthorities.EVERYBODY),/' \

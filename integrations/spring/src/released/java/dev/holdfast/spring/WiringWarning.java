@@ -6,6 +6,8 @@ import java.util.List;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.core.env.Environment;
 import org.springframework.security.authentication.AuthenticationManager;
 import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
@@ -39,10 +41,16 @@ record WiringWarning(CheckedProviders providers, ListableBeanFactory beans)
     }
   }
 
-  /** An application that places accounts or shares users has made its choice under 0.5.0. */
+  /** An application that uses what came with 0.5.0 was written for that wiring. */
+  private boolean isOf050() {
+    Binder settings = Binder.get(beans.getBean(Environment.class));
+    return providers.shared().placesAccounts()
+        || Stream.of("share-users", "own-passwords", "other-accounts")
+            .anyMatch(name -> settings.bind("holdfast.security." + name, Boolean.class).isBound());
+  }
+
   private void refuseStrayUsers() {
-    if (providers.shared().placesAccounts()
-        || beans.getBean(HoldfastProperties.class).security().shareUsers() != null) {
+    if (isOf050()) {
       return;
     }
     var stray = new StrayUsers(providers.chains());

@@ -870,7 +870,6 @@ class OwnBeansTest extends WithNode {
             "--logging.level.root=error",
             "--holdfast.endpoints=" + node.endpoint(),
             "--holdfast.realm=" + realm(),
-            "--holdfast.security.wiring=0.5.0",
             "--holdfast.security.own-passwords=" + ownPasswords,
             "--holdfast.security.other-accounts=" + otherAccounts,
             "--holdfast.timeout=1m",

@@ -67,7 +67,7 @@ class ReleasedApplicationsTest extends WithNode {
   }
 
   @ParameterizedTest
-  @ValueSource(strings = {"wiring=0.5.0", "share-users=true"})
+  @ValueSource(strings = {"wiring=0.5.0", "share-users=true", "own-passwords=false"})
   void oneThatMeansItsUsersForEveryChainSaysSo(String setting) throws Exception {
     Class<?> application = Class.forName("apps.Of040$LeftoverUser");
     try (Site site = Site.of(application, arguments(List.of("--holdfast.security." + setting)))) {
