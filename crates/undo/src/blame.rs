@@ -14,7 +14,7 @@ use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
-use crate::field::is_same;
+use crate::field::{is_same, is_same_after_logins};
 use crate::sessions::Given;
 use crate::sets::Sets;
 use crate::survey::{Event, Survey};
@@ -475,7 +475,7 @@ impl<'b> Blame<'b> {
             }
             return false;
         };
-        let is_login = matches!(change.field, Field::Credential(_)) && is_same(change.from.as_ref(), to);
+        let is_login = is_same_after_logins(change.from.as_ref(), to);
         let is_back = |step: &FieldStep| is_same(step.before.as_ref(), to);
         let kept = match mark.conflict {
             None => mark.steps.iter().rposition(is_back),

@@ -187,6 +187,24 @@ pub(crate) fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
     }
 }
 
+/// Whether two values differ at most in what logins change. One by a mailed link also renews the
+/// verification of its address.
+pub(crate) fn is_same_after_logins(one: Option<&Value>, other: Option<&Value>) -> bool {
+    let without_proofs = |all: &[v1::Identifier]| {
+        let mut all = all.to_vec();
+        let proofs = all.iter_mut().filter_map(|one| one.verification.as_mut());
+        proofs.for_each(|proof| (proof.method, proof.verify_time) = (String::new(), None));
+        Value::Identifiers(all).essence()
+    };
+    match (one, other) {
+        (Some(Value::Identifiers(one)), Some(Value::Identifiers(other))) => {
+            without_proofs(one) == without_proofs(other)
+        }
+        (Some(Value::Credential(_)), _) => is_same(one, other),
+        _ => false,
+    }
+}
+
 /// The fields of an account's record. An empty text is absent.
 pub(crate) fn of_account(account: v1::Account) -> BTreeMap<Field, Value> {
     let mut fields = BTreeMap::new();

@@ -8,14 +8,14 @@ use holdfast_client::{ClientError, v1};
 
 use crate::blame::is_own;
 use crate::timeline::Entry;
-use crate::write::{find, only_in};
+use crate::write::{find, identifiers};
 use crate::{Change, Edit, Job, Outcome, Value, Writer};
 
 /// What has become of the identifiers that the job gave to one account.
 #[derive(Default)]
 pub(crate) struct Given {
     identifiers: Vec<v1::Identifier>,
-    /// Whether one has left, and no sessions have ended since.
+    /// Whether one has left or lost its verification, and no sessions have ended since.
     pub(crate) is_end_owed: bool,
 }
 
@@ -26,20 +26,40 @@ impl Given {
         let gives = own
             .any(|event| event.value.kind != ChangeKind::Created && !event.value.identifier_kinds.is_empty());
         for Change { from, to, .. } in &entry.changes {
-            self.is_end_owed |= only_in(from, to).any(|old| find(&self.identifiers, old).is_some());
-            self.identifiers
-                .extend(only_in(to, from).filter(|_| gives).cloned());
+            self.is_end_owed |= lost(from, to).any(|old| find(&self.identifiers, old).is_some());
+            self.identifiers.extend(lost(to, from).filter(|_| gives).cloned());
         }
         self.is_end_owed &= !entry.ends_sessions;
     }
 }
 
-/// Whether a change takes away an identifier or the secret of a credential.
+fn is_verified(identifier: &v1::Identifier) -> bool {
+    let state = identifier.verification.as_ref().map(v1::Verification::state);
+    state == Some(v1::VerificationState::Verified)
+}
+
+/// The identifiers of the first value that the second lacks, or has without their verification.
+fn lost<'v>(from: &'v Option<Value>, to: &'v Option<Value>) -> impl Iterator<Item = &'v v1::Identifier> {
+    identifiers(from.as_ref()).iter().filter(|old| {
+        let new = find(identifiers(to.as_ref()), old);
+        new.is_none_or(|new| is_verified(old) && !is_verified(new))
+    })
+}
+
+/// Whether a change takes away an identifier, its verification or the secret of a credential.
 fn takes_a_way_in(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (Some(Value::Credential(from)), Some(Value::Credential(to))) => from.value != to.value,
         (Some(Value::Credential(_)), _) => true,
-        (from, to) => only_in(from, to).next().is_some(),
+        (from, to) => lost(from, to).next().is_some(),
+    }
+}
+
+impl Edit {
+    /// Whether a conflict leaves an identifier or a credential that an undo would take away.
+    pub fn keeps_a_way_in(&self) -> bool {
+        let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
+        self.changes.iter().filter(is_left).any(takes_a_way_in)
     }
 }
 

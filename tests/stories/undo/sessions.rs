@@ -75,3 +75,51 @@ collection set plain --unique-keys true --feed true";
     assert_eq!(again["sessions"]["accounts"], 0);
     assert_eq!(logged_in(&stage).await, ["ada", "dee"]);
 }
+
+/// Redeems a code that was mailed to the stranger's address.
+async fn follow_link(stage: &Stage, id: &str, purpose: &str) {
+    let (client, name) = (stage.cluster.client(), format!("realms/default/accounts/{id}"));
+    let address =
+        serde_json::json!({ "kind": "IDENTIFIER_KIND_EMAIL", "value": format!("{id}@stranger.example") });
+    let created = call!(client, create_verification_code, { "name": name, "identifier": address, "method": "email_link", "purpose": purpose });
+    let code = created.unwrap().code;
+    call!(client, redeem_verification_code, { "name": name, "code": code, "purpose": purpose }).unwrap();
+}
+
+#[tokio::test]
+async fn a_stranger_who_has_followed_a_mailed_link_is_logged_out_or_named() {
+    let (mut stage, people) = (Stage::start(1).await, ["ada", "bob", "cy"]);
+    stage
+        .ok("collection set sessions --sessions --default-ttl 30m")
+        .await;
+    for id in people {
+        stage
+            .ok(&format!("account create --id {id} --email {id}@example.com"))
+            .await;
+    }
+    change_address(&stage, "cy", "add", "cy").await;
+    stage.back_up().await;
+    for id in ["ada", "bob"] {
+        change_address(&stage, id, "add", "job").await;
+    }
+    for id in ["ada", "cy"] {
+        let verify = format!("account identifiers {id} --verify email={id}@stranger.example --actor job");
+        stage.ok(&verify).await;
+    }
+    follow_link(&stage, "ada", "CODE_PURPOSE_LOG_IN").await;
+    // This may be the owner, so the address must stay.
+    follow_link(&stage, "bob", "CODE_PURPOSE_VERIFY").await;
+    for id in people {
+        log_in(&stage, id).await;
+    }
+
+    let said = stage
+        .ends(7, "UNDO --by-actor job --apply --output human")
+        .await
+        .stdout;
+    assert_eq!(logged_in(&stage).await, ["bob"], "{said}");
+    let line = "not reached: a conflict leaves an identifier or a credential in 1 account,";
+    assert!(said.contains(line), "{said}");
+    let ada = stage.ok("account get ada").await.stdout;
+    assert!(!ada.contains("stranger"), "{ada}");
+}
