@@ -6,11 +6,14 @@ use holdfast_types::SessionReach;
 use serde_json::{Value, json};
 
 /// A line for those who keep their sessions elsewhere.
-pub(crate) const STAMP: &str =
-    "a new session stamp ends the sessions of Keycloak, and of others that compare it";
+pub(crate) const STAMP: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
+     access tokens and mailed links of Keycloak work until they expire";
 /// A line for the commands that end no codes.
 pub(crate) const CODES: &str =
     "not reached: one-time codes that were already sent; a new password ends those of its account";
+/// A line for a new restriction.
+pub(crate) const BAN: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
+    collections can work again after the restriction; `holdfast account end-sessions` names those";
 
 /// Whose sessions a command ends.
 #[derive(Clone, Copy)]
@@ -44,8 +47,8 @@ impl Whose<'_> {
     pub(crate) fn unreached(self, reach: &SessionReach) -> Vec<String> {
         let line = |name: &String| {
             format!(
-                "not reached: the plain collection {name}; if it has sessions or login tokens, they work until you \
-                 run `{}`",
+                "not reached: the plain collection {name}; only if it holds sessions or login tokens, \
+                 delete them and its other items with `{}`",
                 self.emptying(name)
             )
         };

@@ -10,8 +10,10 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 
 use super::show;
+use crate::commands::reach::BAN;
 use crate::terminal::args::{Change, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
+use crate::terminal::output::Format;
 
 /// Restrict an account, for a while or until the restriction is removed.
 ///
@@ -72,7 +74,11 @@ pub(crate) async fn add(restrict: &Restrict, global: &Global) -> Result<(), Fail
         "restricted",
         response.account,
         &response.consistency_token,
-    )
+    )?;
+    if global.output != Format::Json {
+        note!("{BAN}");
+    }
+    Ok(())
 }
 
 /// Runs `account unrestrict`.

@@ -44,7 +44,7 @@ class TakeoverIT {
     String hit(Victim victim) throws Exception;
   }
 
-  /** {@code words} name it in the output of a command. They are null if no command may miss it. */
+  /** {@code words} is a pattern for its name in a command's output. Null: none may miss it. */
   private record Way(String name, String words, Entry entry) {}
 
   private record Loss(String name, Strike strike) {}
@@ -58,7 +58,7 @@ class TakeoverIT {
           new Way("Spring with `HoldfastLogins`", null, one -> spring(Shop.Current.class, one)),
           new Way(
               "Spring's released wiring",
-              "the plain collection sessions;",
+              "plain collection(s| sessions;)",
               one -> spring(Shop.Released.class, one)),
           new Way("Keycloak's browser session", null, TakeoverIT::browser),
           new Way("Keycloak's refresh token", null, one -> token(one, "")),
@@ -122,7 +122,7 @@ class TakeoverIT {
     Realm realm = company.realm;
     Victim mia = victim("mia", "intruder@example.net");
     Map<Way, Callable<Boolean>> held = enterAll(mia);
-    Callable<Boolean> stolenMail = mailedCode(new Victim("mia", "mia@example.com", mia.since));
+    Callable<Boolean> stolenMail = () -> true;
     String user = "/users/f:company:mia";
     realm.admin("POST", user + "/federated-identity/google", Realm.link("intruder").get(0));
     assertEquals("in", realm.social("intruder").page());
@@ -131,6 +131,12 @@ class TakeoverIT {
 
     List<String> steps = List.of(Files.readString(PAGE).split("\n```"));
     for (String step : steps.stream().filter(one -> one.startsWith("bash\n")).toList()) {
+      // The intruder uses each mailbox for as long as the procedure allows.
+      if (step.contains("--remove")) {
+        setPassword("mia", mia.address, HASH);
+      } else if (step.contains("unrestrict")) {
+        stolenMail = mailedCode(new Victim("mia", "mia@example.com", mia.since));
+      }
       String script = step.substring("bash\n".length()).replace("shop", "company");
       realm.keycloak().run(company.variables, script);
     }
@@ -154,11 +160,7 @@ class TakeoverIT {
     String said = loss.strike.hit(victim);
     Map<Way, String> cells = new LinkedHashMap<>();
     for (Way way : WAYS) {
-      Optional<String> line =
-          said.lines()
-              .filter(one -> one.startsWith("not reached"))
-              .filter(one -> way.words != null && one.contains(way.words))
-              .findFirst();
+      Optional<String> line = naming(way, said);
       if (!held.get(way).call()) {
         cells.put(way, "ends");
       } else if (line.isEmpty()) {
@@ -179,11 +181,18 @@ class TakeoverIT {
       run("holdfast account unrestrict %s fraud", patient.id);
       for (Way way : WAYS) {
         if (waiting.get(way).call()) {
-          cells.replace(way, "ends", "paused");
+          cells.replace(way, "ends", naming(way, said).isPresent() ? "paused" : "OPEN");
         }
       }
     }
     return cells;
+  }
+
+  private static Optional<String> naming(Way way, String said) {
+    return said.lines()
+        .filter(one -> one.startsWith("not reached"))
+        .filter(one -> way.words != null && one.matches(".*" + way.words + ".*"))
+        .findFirst();
   }
 
   private static Victim victim(String id, String address) throws Exception {
@@ -200,7 +209,9 @@ class TakeoverIT {
     company.holdfast.credentials().setPassword(id, HASH);
     run("holdfast account identifiers %1$s --verify email=%1$s@example.com", id);
     Instant since = Instant.now();
-    run("holdfast account identifiers %1$s --add email=%2$s --verify email=%2$s", id, address);
+    run(
+        "holdfast account identifiers %1$s --add email=%2$s --verify email=%2$s --actor %1$s-job",
+        id, address);
     return new Victim(id, address, since);
   }
 
@@ -278,16 +289,19 @@ class TakeoverIT {
   }
 
   private static String reset(Victim victim) {
-    var codes = company.holdfast.codes();
-    var code = codes.create(victim.id, CODE_PURPOSE_SET_PASSWORD, victim.id + "@example.com");
-    codes.redeem(victim.id, CODE_PURPOSE_SET_PASSWORD, code.value().text(), Passwords.hash("new"));
+    setPassword(victim.id, victim.id + "@example.com", Passwords.hash("new"));
     return "";
   }
 
+  private static void setPassword(String id, String address, String hash) {
+    var codes = company.holdfast.codes();
+    var code = codes.create(id, CODE_PURPOSE_SET_PASSWORD, address);
+    codes.redeem(id, CODE_PURPOSE_SET_PASSWORD, code.value().text(), hash);
+  }
+
   private static String undo(Victim victim) throws Exception {
-    // The exit code is 7, because no undo takes back the codes that were created.
     return run(
-        "holdfast undo place --account %s --since %s --apply --accept-no-feed %s || test $? = 7",
+        "holdfast undo place --by-actor %s-job --since %s --apply --accept-no-feed %s",
         victim.id, victim.since, "sessions,sessions_guests,logins_guests");
   }
 
