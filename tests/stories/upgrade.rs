@@ -144,6 +144,7 @@ async fn use_level(cluster: &Cluster, level: u32, account: &str) -> Result<(), S
         context: None,
         account_etag: String::new(),
         kept_session: None,
+        end_sessions: false,
     };
     let options = CallOptions::deadline(LEADER_LIMIT);
     let added = cluster.client().add_credential(add, &options).await;

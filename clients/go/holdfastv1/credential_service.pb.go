@@ -879,9 +879,12 @@ type AddCredentialRequest struct {
 	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
 	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
 	AccountEtag string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
-	// The session of a person who adds their own credential. A password ends all others, once the
-	// upgrade to 0.7.0 is final. No other kind ends any.
-	KeptSession   *KeptSession `protobuf:"bytes,6,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
+	// The session of a person who adds their own credential.
+	KeptSession *KeptSession `protobuf:"bytes,6,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
+	// Also end the account's sessions, apart from `kept_session`. Set it for a first password, since
+	// a stranger may have logged in another way. It has no effect until the upgrade to 0.7.0 is
+	// final.
+	EndSessions   bool `protobuf:"varint,7,opt,name=end_sessions,json=endSessions,proto3" json:"end_sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -956,6 +959,13 @@ func (x *AddCredentialRequest) GetKeptSession() *KeptSession {
 		return x.KeptSession
 	}
 	return nil
+}
+
+func (x *AddCredentialRequest) GetEndSessions() bool {
+	if x != nil {
+		return x.EndSessions
+	}
+	return false
 }
 
 // Response of AddCredential.
@@ -2750,7 +2760,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x16failures_since_success\x18\x03 \x01(\x04R\x14failuresSinceSuccess\"V\n" +
 	"\fLoginAttempt\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12.\n" +
-	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xbd\x02\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xe6\x02\n" +
 	"\x14AddCredentialRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12=\n" +
 	"\n" +
@@ -2760,7 +2770,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12'\n" +
 	"\faccount_etag\x18\x05 \x01(\tB\x04\xe2A\x01\x01R\vaccountEtag\x12A\n" +
-	"\fkept_session\x18\x06 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"\x99\x01\n" +
+	"\fkept_session\x18\x06 \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\x12'\n" +
+	"\fend_sessions\x18\a \x01(\bB\x04\xe2A\x01\x01R\vendSessions\"\x99\x01\n" +
 	"\x15AddCredentialResponse\x127\n" +
 	"\n" +
 	"credential\x18\x01 \x01(\v2\x17.holdfast.v1.CredentialR\n" +

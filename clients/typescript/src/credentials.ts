@@ -17,6 +17,8 @@ interface Keep {
   keep?: v1.KeptSession;
 }
 
+type AddOptions = Options & Keep & { displayName?: string };
+
 /** Holdfast stores credentials. The application hashes passwords and checks them. */
 export class Credentials {
   readonly #client: Client;
@@ -28,13 +30,18 @@ export class Credentials {
   }
 
   /** Returns the ID of the new credential. */
-  async add(
+  add(id: string, factor: Factor, options: AddOptions = {}): Promise<string> {
+    return this.#add(id, factor, options, false);
+  }
+
+  async #add(
     id: string,
     factor: Factor,
-    { displayName, keep, ...options }: Options & Keep & { displayName?: string } = {},
+    { displayName, keep, ...options }: AddOptions,
+    endSessions: boolean,
   ): Promise<string> {
     const credential = { displayName, value: fieldOf(factor) };
-    const request = { name: this.#client.name(id), credential, keptSession: keep };
+    const request = { name: this.#client.name(id), credential, keptSession: keep, endSessions };
     // The ID is that of the request. A late retry has no credential if it was revoked since.
     const call = new Call(method.addCredential, request, options, this.#client.config);
     const added = (await this.#caller.unary(call)) as v1.AddCredentialResponse;
@@ -99,7 +106,7 @@ export class Credentials {
     return credentials.map(credentialOf);
   }
 
-  /** Adds the hash of a password, or replaces the one that the account has. */
+  /** Adds the hash of a password, or replaces the one that the account has. Its sessions end. */
   async setPassword(
     id: string,
     hash: Secret | string,
@@ -112,7 +119,7 @@ export class Credentials {
       const old = (await this.list(id, { signal })).find((one) => one.factor?.kind === "password");
       try {
         if (old) await this.replace(id, { ...old, etag: "" }, password, { context, signal, keep });
-        else await this.add(id, password, { context, signal, keep });
+        else await this.#add(id, password, { context, signal, keep }, true);
         return;
       } catch (error) {
         await again(error);

@@ -31,7 +31,8 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.text("holdfast request digest 1");
     hash.number(u64::from(request.realm.0));
     hash.text(request.account.as_str());
-    // A retry may pass a node of 0.6.0, which drops this field from AddCredential.
+    // A retry may pass a node of 0.6.0, which drops `kept_session` and `end_sessions` from
+    // AddCredential.
     let adds = matches!(request.operation, Operation::AddCredential { .. });
     let kept = request.operation.kept_session();
     if let Some(KeptSession { place, is_required }) = kept.filter(|kept| kept.is_required || !adds) {

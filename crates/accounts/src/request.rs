@@ -97,6 +97,8 @@ pub enum Operation {
         etag: Option<String>,
         /// See [`Operation::kept_session`].
         kept_session: Option<KeptSession>,
+        /// Whether the other sessions of the account end.
+        ends_sessions: bool,
     },
     /// Replaces a credential by another of the same kind.
     ReplaceCredential(ReplaceCredential),

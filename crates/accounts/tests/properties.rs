@@ -227,6 +227,7 @@ fn credential_operation() -> impl Strategy<Value = Operation> {
             id,
             new,
             etag: None,
+            ends_sessions: false,
             kept_session: None
         }),
         id().prop_map(|id| Operation::RevokeCredential {

@@ -47,6 +47,7 @@ pub(crate) fn add(name: &str, value: Value) -> v1::AddCredentialRequest {
         context: None,
         account_etag: String::new(),
         kept_session: None,
+        end_sessions: false,
     }
 }
 

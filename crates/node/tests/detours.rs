@@ -176,6 +176,7 @@ async fn only_a_login_service_opens_a_way_into_an_account() {
         context: None,
         account_etag: String::new(),
         kept_session: None,
+        end_sessions: false,
     };
     CredentialServiceClient::new(world.of("login"))
         .add_credential(add)

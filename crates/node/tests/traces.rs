@@ -174,6 +174,7 @@ async fn a_forwarded_request_is_one_trace_without_personal_data() {
         context: None,
         account_etag: String::new(),
         kept_session: None,
+        end_sessions: false,
     };
     let mut credentials = cluster.credentials(follower);
     credentials

@@ -59,6 +59,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
         .await;
     let add = v1::AddCredentialRequest {
         kept_session: None,
+        end_sessions: false,
         name: created.unwrap().into_inner().account.unwrap().name,
         credential: Some(v1::Credential {
             value: Some(v1::credential::Value::PasswordHash(v1::PasswordHash {

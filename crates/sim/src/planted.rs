@@ -885,7 +885,7 @@ pub const PLANTED: &[Planted] = &[
     },
     Planted {
         name: "first-password-keeps-sessions",
-        what: "a password that is added ends no session",
+        what: "a first password ignores `end_sessions`",
         caught_by: "sessions",
         needs: "a login without a password; no fault",
         scenario: Some("life-with-sessions"),

@@ -130,7 +130,7 @@ features! {
         /// Sessions with an ID, a start and a deadline of their own: sliding, absolute timeouts,
         /// rotation and eviction.
         WholeSessions,
-        /// Changes of credentials that require a session, and first passwords that end sessions.
+        /// Changes of credentials that require a session, and additions that end the others.
         RequiredSessions,
         /// All members know that a restore ends codes.
         CodeGenerations,

@@ -42,6 +42,7 @@ fn add(value: Option<Value>) -> v1::AddCredentialRequest {
         context: None,
         account_etag: String::new(),
         kept_session: None,
+        end_sessions: false,
     }
 }
 

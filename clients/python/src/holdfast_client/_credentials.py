@@ -14,7 +14,7 @@ from ._typed import Rounds, Typed
 class AsyncCredentials(Typed):
     """Holdfast stores credentials. The application hashes passwords and checks them.
 
-    A new password ends the account's sessions, and so does replacing or revoking a credential. For
+    `set_password` ends the account's sessions, and so does replacing or revoking a credential. For
     a person who changes their own, pass `keep=sessions.required(token)`.
     """
 
@@ -29,8 +29,22 @@ class AsyncCredentials(Typed):
     ) -> str:
         """Returns the ID of the new credential."""
         credential = message_of(factor, display_name)
+        return await self._add(id, credential, options, keep=keep, end_sessions=False)
+
+    async def _add(
+        self,
+        id: str,
+        credential: v1.Credential,
+        options: Options,
+        *,
+        keep: v1.KeptSession | None,
+        end_sessions: bool,
+    ) -> str:
         request = v1.AddCredentialRequest(
-            name=self._client.name(id), credential=credential, kept_session=keep
+            name=self._client.name(id),
+            credential=credential,
+            kept_session=keep,
+            end_sessions=end_sessions,
         )
         # The ID is that of the request. A late retry has no credential if it was revoked since.
         call = Call(request, options, self._client.config)
@@ -110,7 +124,8 @@ class AsyncCredentials(Typed):
                     new = message_of(password, old[0].display_name)
                     await self._replace(id, old[0].id, "", new, rounds.options, kept_session=keep)
                 else:
-                    await self.add(id, password, keep=keep, **rounds.options)
+                    new = message_of(password, "")
+                    await self._add(id, new, rounds.options, keep=keep, end_sessions=True)
                 return
             except HoldfastError as error:
                 await rounds.again_after(error, "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND")

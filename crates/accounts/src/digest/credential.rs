@@ -188,6 +188,7 @@ pub(super) mod tests {
             new: new(value),
             etag: None,
             kept_session: None,
+            ends_sessions: false,
         }
     }
 

@@ -123,7 +123,7 @@ pub(super) fn set_password<V: View>(
     }
     let account = &draft.request.account;
     store(draft, account, credentials);
-    // A reset ends them even if the hash is the same, or the upgrade to 0.7.0 is not final.
+    // Also a first one: a stranger may have signed up with this address, and logged in another way.
     draft.end_sessions(account);
     Ok(())
 }

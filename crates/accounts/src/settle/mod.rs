@@ -52,10 +52,6 @@ pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) ->
         if !is_new && old != password(&change.after) && !change.after.iter().any(is_rehash) {
             codes::after_new_password(draft, &change.account, old.is_none().then_some(&effect.after))?;
             forget_failures(draft, &change.account)?;
-            // A merge only brings a password that the person already had.
-            if old.is_none() && !effect.kind.is_some_and(ChangeKind::is_of_two) {
-                sessions::after_first_password(draft, &change.account);
-            }
         }
     }
     usage::settle(draft, effect, changes)

@@ -2,14 +2,15 @@
 //! [`SessionStamp`](holdfast_types::SessionStamp) follows. `items::sessions` does the rest.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, AccountId, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
+use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
 
 use crate::draft::{CredentialChange, Draft};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
-use crate::{ChangeKind, View};
+use crate::{ChangeKind, Operation, View};
 
-/// Notes that the sessions end if a secret is gone, with which one of them may have begun.
+/// Notes that the sessions end if a secret is gone, with which one of them may have begun, or if
+/// the request asks for that.
 pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &CredentialChange) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
@@ -24,15 +25,16 @@ pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &Cred
                 || secrets(std::slice::from_ref(old)).all(is_kept)
         }
     };
-    if !change.before.iter().all(stays) {
+    let is_asked = matches!(
+        draft.request.operation,
+        Operation::AddCredential {
+            ends_sessions: true,
+            ..
+        }
+    ) && draft.has(Feature::RequiredSessions)
+        && !planted!("first-password-keeps-sessions");
+    if is_asked || !change.before.iter().all(stays) {
         draft.end_sessions(&change.account);
-    }
-}
-
-/// A stranger may have signed up with the owner's address, and logged in another way.
-pub(super) fn after_first_password<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) {
-    if draft.has(Feature::RequiredSessions) && !planted!("first-password-keeps-sessions") {
-        draft.end_sessions(account);
     }
 }
 

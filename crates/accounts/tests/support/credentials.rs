@@ -38,6 +38,7 @@ impl World {
                 },
                 etag: None,
                 kept_session: None,
+                ends_sessions: false,
             },
             "replace-credential" => Operation::ReplaceCredential(ReplaceCredential {
                 id: self.credential_id(content[0]),

@@ -68,18 +68,19 @@ async fn only_a_valid_session_changes_credentials_if_it_is_required() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_password_ends_sessions_unless_a_merge_brings_it() {
+async fn a_first_password_ends_sessions_only_if_the_request_asks() {
     let (_cluster, api) = world(1).await;
     for key in ["stranger", "owner"] {
         api.log_in(ANN, key).await;
     }
-    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": required("owner") });
+    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": required("owner"), "endSessions": true });
     api.ok("AddCredential", first).await;
     assert!(api.has_session(ANN, "owner").await && !api.has_session(ANN, "stranger").await);
 
     api.log_in(BOB, "bob").await;
-    api.ok("MergeAccounts", json!({ "name": BOB, "mergedAccount": ANN }))
-        .await;
+    // This is how a program for 0.6.0 sets it.
+    let first = json!({ "name": BOB, "credential": password("first") });
+    api.ok("AddCredential", first).await;
     assert!(api.has_session(BOB, "bob").await);
 }
 

@@ -86,7 +86,8 @@ impl World<'_> {
             add_credential,
             AddCredentialRequest {
                 name: name(id),
-                credential: Some(password(2))
+                credential: Some(password(2)),
+                end_sessions: true
             }
         );
         if added.is_some() {

@@ -44,6 +44,7 @@ pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest,
             new,
             etag: etag(message.account_etag),
             kept_session,
+            ends_sessions: message.end_sessions,
         });
     finish(check, name, request_id, actor, operation)
 }

@@ -18,7 +18,7 @@ use crate::terminal::output;
 /// Add a credential to an account.
 ///
 /// The secret is read from standard input or from a file. As an argument, it would appear in the
-/// list of processes and in the shell's history.
+/// list of processes and in the shell's history. A password ends the account's sessions.
 #[derive(Debug, Args)]
 pub(crate) struct Add {
     /// Id of the account.
@@ -58,6 +58,7 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
         context: add.change.why.context(),
         account_etag: String::new(),
         kept_session: None,
+        end_sessions: matches!(add.kind, Kind::PasswordHash),
     };
     let response = global.client()?.add_credential(request, &global.call()).await?;
     let credential = response.credential.ok_or_else(|| {

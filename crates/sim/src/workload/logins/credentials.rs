@@ -205,6 +205,7 @@ impl Person {
             context: None,
             account_etag: String::new(),
             kept_session: None,
+            end_sessions: false,
         };
         self.client
             .add_credential(request, &self.options)

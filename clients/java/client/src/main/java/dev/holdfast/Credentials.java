@@ -156,10 +156,16 @@ public final class Credentials {
   }
 
   private Pending<String> adding(String accountId, String displayName, Factor factor) {
+    return adding(accountId, displayName, factor, false);
+  }
+
+  private Pending<String> adding(
+      String accountId, String displayName, Factor factor, boolean endsSessions) {
     var request =
         AddCredentialRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
-            .setCredential(Factors.write(displayName, factor));
+            .setCredential(Factors.write(displayName, factor))
+            .setEndSessions(endsSessions);
     if (kept != null) {
       request.setKeptSession(kept);
     }
@@ -181,7 +187,7 @@ public final class Credentials {
               return credentials.replacing(accountId, old, password);
             }
           }
-          return credentials.adding(accountId, "", password).done();
+          return credentials.adding(accountId, "", password, true).done();
         });
   }
 
