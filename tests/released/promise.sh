@@ -140,6 +140,8 @@ adapt_java_tests() {
     local spring=integrations/spring/src/test/java/dev/holdfast/spring
     local keycloak=integrations/keycloak/src/test/java/dev/holdfast/keycloak
     rm -f $spring/SessionCodecTest.java
+    # Since 0.7.0, a ban ends the session, where it only paused it.
+    sed -i '/refresh).body()/s/User disabled/Session not active/' $keycloak/KeycloakIT.java
     case $version in
     0.6.0)
         sed -i 's/new SessionCollections(client, properties),/& () -> new PresentAuthorities(PresentAuthorities.EVERYBODY),/' \
