@@ -19,6 +19,8 @@ const FIRST: [&str; 2] = ["README.md", "docs/tutorial.md"];
 const MOVING: &str = "docs/moving.md";
 /// This page needs scheduled backups. `tests/stories/undo.rs` runs it.
 const BAD_JOBS: &str = "docs/bad-jobs.md";
+/// This page needs Keycloak. `TakeoverIT` in `integrations/keycloak` runs it.
+const TAKEOVER: &str = "docs/takeover.md";
 
 /// What happens to a command that does not simply succeed.
 enum Special {
@@ -112,7 +114,7 @@ fn script() -> Result<String, Failure> {
     }
     script.push_str(PREPARATION);
     for page in workspace::files("docs/*.md")? {
-        if !FIRST.contains(&page.as_str()) && page != MOVING && page != BAD_JOBS {
+        if !FIRST.contains(&page.as_str()) && ![MOVING, BAD_JOBS, TAKEOVER].contains(&page.as_str()) {
             script.push_str(&commands(&read(&page)?));
         }
     }

@@ -130,14 +130,14 @@ class TakeoverIT {
     company.holdfast.credentials().add("mia", new Factor.Totp(new byte[20]));
 
     List<String> steps = List.of(Files.readString(PAGE).split("\n```"));
-    for (String step : steps.stream().filter(one -> one.startsWith("bash\n")).toList()) {
+    for (String step : steps.stream().filter(one -> one.startsWith("sh\n")).toList()) {
       // The intruder uses each mailbox for as long as the procedure allows.
       if (step.contains("--remove")) {
         setPassword("mia", mia.address, HASH);
       } else if (step.contains("unrestrict")) {
         stolenMail = mailedCode(new Victim("mia", "mia@example.com", mia.since));
       }
-      String script = step.substring("bash\n".length()).replace("shop", "company");
+      String script = step.substring("sh\n".length()).replace("shop", "company");
       realm.keycloak().run(company.variables, script);
     }
 
