@@ -1,4 +1,4 @@
-# `buf lint` in this directory must be silent. A test of crates/api also checks the most
+# `buf lint` in this directory must be silent. A test of crates/protocol/api also checks the most
 # important rules, so buf is not required.
 version: v2
 lint:

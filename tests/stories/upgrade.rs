@@ -100,7 +100,7 @@ async fn restart_all(cluster: &mut Cluster, load: &Load, program: &Program, opti
     assert_eq!(restarted, cluster.founders(), "each node once");
 }
 
-/// No request needs this level while the clocks are right. `crates/node/tests/clocks.rs` uses it
+/// No request needs this level while the clocks are right. `crates/node/server/tests/clocks.rs` uses it
 /// before and after an upgrade is final.
 const CLOCK_LEVEL: u32 = 5;
 

@@ -7,22 +7,21 @@ use std::collections::BTreeMap;
 
 use crate::{Failure, workspace};
 
-/// The crates that a running node consists of, besides its layers `node-…`.
-const SERVER: [&str; 14] = [
-    "accounts",
-    "api",
-    "backup",
+/// The crates that a running node consists of, besides its layers in `node`.
+const SERVER: [&str; 13] = [
     "consensus",
+    "data/backup",
+    "domain/accounts",
+    "domain/machine",
+    "domain/types",
     "keys",
-    "machine",
-    "markers",
     "metrics",
-    "node",
-    "rpc",
+    "protocol/api",
+    "protocol/rpc",
+    "protocol/wire",
     "storage",
     "storage-rocksdb",
-    "types",
-    "wire",
+    "testing/markers",
 ];
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
@@ -37,7 +36,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         files.insert(file, text);
     }
     let crates = by_crate(&files);
-    let is_layer = |name: &str| name == "node" || name.starts_with("node-");
+    let is_layer = |name: &str| name.starts_with("node/");
     let total = |title: &str, counts: &dyn Fn(&str) -> bool| {
         let lines: Vec<usize> = crates
             .iter()
@@ -81,9 +80,8 @@ fn by_crate(files: &BTreeMap<String, String>) -> BTreeMap<&str, usize> {
                 .is_some_and(|rest| rest.starts_with(['.', '/']))
         };
         if !of_tests.iter().any(is_in) {
-            *crates
-                .entry(path.split('/').nth(1).unwrap_or_default())
-                .or_default() += file.lines;
+            let folder = path.split("/src/").next().unwrap_or(path);
+            *crates.entry(folder.trim_start_matches("crates/")).or_default() += file.lines;
         }
     }
     crates
@@ -133,12 +131,12 @@ mod tests {
             ("crates/a/src/cases.rs", "mod more;\n"),
             ("crates/a/src/cases/more.rs", "fn e() {}\n"),
             ("crates/a/src/cases_too.rs", "fn f() {}\n"),
-            ("crates/b/src/lib.rs", "mod g;\n"),
-            ("crates/b/src/g.rs", "//! G.\n#![cfg(test)]\n\nfn g() {}\n"),
+            ("crates/group/b/src/lib.rs", "mod g;\n"),
+            ("crates/group/b/src/g.rs", "//! G.\n#![cfg(test)]\n\nfn g() {}\n"),
         ];
         let files = files
             .map(|(path, text)| (path.to_owned(), text.to_owned()))
             .into();
-        assert_eq!(by_crate(&files), [("a", 5), ("b", 1)].into());
+        assert_eq!(by_crate(&files), [("a", 5), ("group/b", 1)].into());
     }
 }

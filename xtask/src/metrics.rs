@@ -5,10 +5,10 @@ use std::fs;
 use crate::{Failure, workspace};
 
 /// The crates that have metrics.
-const CRATES: [&str; 3] = ["node-base", "consensus", "storage-rocksdb"];
+const CRATES: [&str; 3] = ["node/base", "consensus", "storage-rocksdb"];
 
 const HEAD: &str = "\
-<!-- Made by `cargo xtask pages` from crates/*/src/metric_definitions.rs. -->
+<!-- Made by `cargo xtask pages` from each crate's metric_definitions.rs. -->
 # Metrics
 
 Each node serves these at `/metrics`. [Monitoring](../monitoring.md#prometheus) shows how to collect them.

@@ -3,7 +3,7 @@
 // Included as a file: a dependency on `types` would compile that crate and its libraries once more,
 // before any task can start.
 #[allow(unreachable_pub)]
-#[path = "../../crates/types/src/split_mix.rs"]
+#[path = "../../crates/domain/types/src/split_mix.rs"]
 mod split_mix;
 
 use split_mix::SplitMix64;

@@ -10,7 +10,9 @@ fn search(directory: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            search(&path, found);
+            if !path.ends_with("tests") {
+                search(&path, found);
+            }
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
             for call in ["counter!(", "gauge!(", "histogram!("] {
@@ -27,11 +29,6 @@ fn search(directory: &Path, found: &mut Vec<String>) {
 #[test]
 fn metrics_are_named_only_in_the_tables() {
     let mut found = Vec::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap() {
-        let source = entry.unwrap().path().join("src");
-        if source.is_dir() {
-            search(&source, &mut found);
-        }
-    }
+    search(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &mut found);
     assert!(found.is_empty(), "{found:?}");
 }

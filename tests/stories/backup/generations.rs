@@ -516,7 +516,7 @@ async fn a_place_that_is_lost_or_forged_is_not_believed() {
     let mut a = site.production("first", &["ann"]).await;
     let (old, moment) = (a.cluster_id.to_string(), now().await);
     let forged = site.path().join(format!("first/generations-{old}"));
-    let ready = include_str!("../../../crates/backup/tests/folder/generations-1/1-ready");
+    let ready = include_str!("../../../crates/data/backup/tests/folder/generations-1/1-ready");
     fs::create_dir(&forged).unwrap();
     fs::write(forged.join("1-ready"), ready).unwrap();
     alarm(&a, "which still takes writes").await;

@@ -4,12 +4,12 @@
 use crate::{Failure, workspace};
 
 /// The one place that may read Holdfast's own sentences: the migration of earlier moves.
-const MIGRATION: &str = "crates/moving/src/released.rs";
+const MIGRATION: &str = "crates/data/moving/src/released.rs";
 
 /// How many lines of a file read a text for which there is no type, and whose text that is.
 const UNTYPED: &[(&str, usize, &str)] = &[
     ("clients/python/src/holdfast_client/_errors.py", 1, "grpcio"),
-    ("crates/backup/src/store/bucket.rs", 3, "object_store"),
+    ("crates/data/backup/src/store/bucket.rs", 3, "object_store"),
     (
         "crates/cli/src/terminal/exit/call_error.rs",
         1,
@@ -18,13 +18,17 @@ const UNTYPED: &[(&str, usize, &str)] = &[
     ("crates/client/src/call.rs", 1, "the released ClientError"),
     ("crates/client/src/error.rs", 3, "tonic and rustls"),
     ("crates/client/src/transport.rs", 1, "tonic"),
-    ("crates/formats/src/json/read.rs", 1, "serde"),
+    ("crates/data/formats/src/json/read.rs", 1, "serde"),
     ("crates/keys/src/root/transit.rs", 1, "rustls"),
-    ("crates/sinks/src/nats/connection.rs", 1, "rustls"),
+    ("crates/data/sinks/src/nats/connection.rs", 1, "rustls"),
     ("crates/storage-rocksdb/src/open_files.rs", 1, "RocksDB"),
     ("crates/storage/src/engine.rs", 1, "RocksDB"),
-    ("crates/wire/src/json.rs", 1, "prost-reflect"),
-    ("crates/wire/src/status/mirror.rs", 1, "the released protocol"),
+    ("crates/protocol/wire/src/json.rs", 1, "prost-reflect"),
+    (
+        "crates/protocol/wire/src/status/mirror.rs",
+        1,
+        "the released protocol",
+    ),
 ];
 
 /// What holds a message.
@@ -96,9 +100,15 @@ pub(crate) fn check() -> Result<(), Failure> {
 }
 
 fn is_test(file: &str) -> bool {
-    ["crates/sim/", "/test/", "/tests/", "/tests.rs", "_test.go"]
-        .iter()
-        .any(|part| file.contains(part))
+    [
+        "crates/testing/sim/",
+        "/test/",
+        "/tests/",
+        "/tests.rs",
+        "_test.go",
+    ]
+    .iter()
+    .any(|part| file.contains(part))
 }
 
 /// The numbers of the lines that compare a message with a fixed text.
