@@ -9,11 +9,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::available_parallelism;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
 
 /// Maximum number of reads in flight. With a millisecond each, that is more than a cloud's disk
 /// allows.
@@ -250,7 +251,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_backlog_of_quick_reads_gets_one_thread_for_each_core() {
         let readers = on_two_cores(20_000);
         let threads = readers.read_all(&[(); 4_000], |()| std::thread::current().id());

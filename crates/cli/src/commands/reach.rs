@@ -1,17 +1,17 @@
-//! What the commands that end sessions say about the ways in that they reach, and the others.
+//! Reports which kinds of login a command has ended, and which it could not reach.
 
 use holdfast_backup::shell_word;
 use holdfast_client::v1;
 use holdfast_types::SessionReach;
 use serde_json::{Value, json};
 
-/// A line for those who keep their sessions elsewhere.
+/// Printed for applications that keep their sessions outside Holdfast.
 pub(crate) const STAMP: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
      access tokens and mailed links of Keycloak work until they expire";
-/// A line for the commands that end no codes.
+/// Printed by commands that leave one-time codes valid.
 pub(crate) const CODES: &str =
     "not reached: one-time codes that were already sent; a new password ends those of its account";
-/// A line for a new restriction.
+/// Printed when a restriction is added.
 pub(crate) const BAN: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
     collections can work again after the restriction; `holdfast account end-sessions` names those";
 

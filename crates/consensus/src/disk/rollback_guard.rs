@@ -12,8 +12,8 @@
 //!   seconds.
 //!
 //! Every message carries both facts, and the receiver compares them with its own log before Raft
-//! sees the message. A node whose log is shorter stops. Raft must not see the message, because a
-//! leader that gets a conflict below a matched index treats it as a bug of its own.
+//! sees the message. A node whose log is shorter stops. Raft must not see the message, because the
+//! leader would resend the missing entries, and so hide the loss.
 //!
 //! Three cases are not detected:
 //!

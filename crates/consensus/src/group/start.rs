@@ -145,9 +145,11 @@ pub(crate) fn raft_config(
         quorum_loss_probe_interval: None,
         // A restarted leader would stand at once, without asking whether it has a successor.
         enable_leader_restore: Some(false),
-        // A follower whose log has lost its end has forgotten entries that it acknowledged. The
-        // leader must not hide that by sending them again.
-        allow_log_reversion: Some(false),
+        // After `members::half_done` has answered for a lost member, openraft overestimates that
+        // member's log. Allowing one reversion is not enough: a heartbeat can report the same
+        // conflict after replication has resolved it. This hides no data loss, because a member
+        // that lacks entries which it really acknowledged stops first (`disk::rollback_guard`).
+        allow_log_reversion: Some(true),
         backoff: Some("50ms 100ms 200ms ...1s".into()),
         ..openraft::Config::default()
     };

@@ -138,11 +138,6 @@ pub(crate) async fn end(
     });
     drop(raft.trigger().reset_backoff(lost.iter().copied()).await);
     let ended = timeout_at(deadline, propose(raft, &goal, joint.log_id())).await;
-    for node in &lost {
-        // openraft believes that the member has stored more of the log than it has. So it must
-        // accept that the member's log seems to become shorter.
-        drop(raft.trigger().allow_next_revert(node, true).await);
-    }
     drop(standing);
     ended.unwrap_or_else(|_| {
         Err(MembershipError::Unknown {

@@ -18,8 +18,8 @@ const IN_FLIGHT: usize = 64;
 
 /// Delete the items of all accounts in a collection, or those of the realm.
 ///
-/// This ends the sessions in a plain collection. It goes through all items of the realm, so an item
-/// that is written meanwhile may stay. After an interruption, run it again.
+/// This ends the sessions in a plain collection. The command scans all items of the realm, and can
+/// miss one that is written during the scan. After an interruption, run it again.
 #[derive(Debug, Args)]
 pub(crate) struct Empty {
     /// Its name.

@@ -1,6 +1,6 @@
 //! Logins and sessions in the equivalent schema, with the table of `settings/schema_sessions.sql`.
 //!
-//! Each call is one statement. Gathered reads are pipelined on the shared connections, and gathered
+//! Each call is one statement. Concurrent reads are pipelined on shared connections. Concurrent
 //! writes share a statement and a commit ([`super::lanes`]).
 
 use std::time::Duration;
