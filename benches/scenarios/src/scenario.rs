@@ -374,7 +374,14 @@ mod tests {
             .unwrap();
         let (_, table) = rest.split_once("--:|\n").unwrap();
         for row in table.split_once("\n\n").unwrap().0.lines() {
-            assert!(page.contains(row), "{row}");
+            // The README has its own labels and fewer columns.
+            let figures = row.split('|').skip(2).map(str::trim);
+            let figures: Vec<_> = figures.filter(|cell| !cell.is_empty()).collect();
+            let has_all = |line: &str| {
+                let mut cells = line.split('|').map(str::trim);
+                figures.iter().all(|figure| cells.any(|cell| cell == *figure))
+            };
+            assert!(figures.len() >= 2 && page.lines().any(has_all), "{row}");
         }
     }
 
