@@ -1,5 +1,6 @@
 //! An undo logs out whoever came in by the job's identifiers.
 
+use super::kinds::HASH;
 use super::{Stage, call};
 
 /// Gives an account a session with its id as the key.
@@ -118,8 +119,53 @@ async fn a_stranger_who_has_followed_a_mailed_link_is_logged_out_or_named() {
         .await
         .stdout;
     assert_eq!(logged_in(&stage).await, ["bob"], "{said}");
-    let line = "not reached: a conflict leaves an identifier or a credential in 1 account,";
-    assert!(said.contains(line), "{said}");
+    assert!(
+        said.contains("stays in 1 account, so a stranger may still log in"),
+        "{said}"
+    );
+    assert!(said.contains("\n  bob\n"), "{said}");
     let ada = stage.ok("account get ada").await.stdout;
     assert!(!ada.contains("stranger"), "{ada}");
+}
+
+#[tokio::test]
+async fn an_account_in_which_a_stranger_may_have_added_a_way_in_is_named() {
+    let mut stage = Stage::start(1).await;
+    let set_password = async |stage: &Stage, id: &str, actor: &str| {
+        let name = format!("realms/default/accounts/{id}");
+        let password = serde_json::json!({ "passwordHash": { "hash": HASH } });
+        call!(stage.cluster.client(), add_credential, { "name": name, "credential": password, "context": { "actor": actor } })
+            .unwrap();
+    };
+    for id in ["ada", "bob", "cy", "dee", "eve", "fay"] {
+        stage
+            .ok(&format!("account create --id {id} --email {id}@example.com"))
+            .await;
+    }
+    stage.back_up().await;
+    change_address(&stage, "ada", "add", "job").await;
+    set_password(&stage, "ada", "stranger").await;
+    set_password(&stage, "bob", "reset").await;
+    change_address(&stage, "bob", "add", "stranger").await;
+    // These came before the job's address, or after a change that let nobody in.
+    set_password(&stage, "cy", "owner").await;
+    change_address(&stage, "cy", "add", "job").await;
+    stage.ok("account update dee --locale de --actor job").await;
+    set_password(&stage, "dee", "owner").await;
+    set_password(&stage, "eve", "reset").await;
+    change_address(&stage, "fay", "add", "reset").await;
+    set_password(&stage, "fay", "stranger").await;
+
+    // Only the second job makes the undo read credentials. No run may take the writes of the one
+    // before it for a stranger's.
+    let reset = ("reset ROOT --restore-credentials", vec!["bob", "fay"]);
+    for (job, expected) in [("job", vec!["ada"]), reset.clone(), reset] {
+        let undone = stage.ok(&format!("UNDO --apply --by-actor {job}")).await.json();
+        let mut open = undone["sessions"]["accounts_left_open"]
+            .as_array()
+            .unwrap()
+            .clone();
+        open.sort_by_key(ToString::to_string);
+        assert_eq!(open, expected, "{undone}");
+    }
 }

@@ -119,6 +119,7 @@ pub(crate) fn plan(
         account: timeline.id.to_string(),
         revision: account.revision,
         ends_sessions: given.is_end_owed,
+        has_later_way_in: given.has_later_way_in(&timeline.fields),
         ..Edit::default()
     };
     let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));

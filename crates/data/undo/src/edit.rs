@@ -14,6 +14,8 @@ pub struct Edit {
     pub changes: Vec<Change>,
     /// Whether an undo ends the account's sessions.
     pub ends_sessions: bool,
+    /// Whether someone added an identifier or a credential after the job had added one.
+    pub(crate) has_later_way_in: bool,
     /// The revision that the account must have.
     pub(crate) revision: u64,
     /// Its labels at that revision. A request can only replace all of them.

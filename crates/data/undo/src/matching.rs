@@ -196,6 +196,7 @@ impl Matching {
     fn edit(&self, account: v1::Account) -> Option<Edit> {
         let mut edit = Edit {
             ends_sessions: false,
+            has_later_way_in: false,
             account: account.account_id.clone(),
             revision: account.revision,
             labels: account.labels.clone(),

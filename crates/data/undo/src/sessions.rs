@@ -2,21 +2,37 @@
 //!
 //! That follows the removal, or a stranger could log in between the two. A run may be interrupted
 //! there, so the next one reads from the timeline whether the end is still owed.
+//!
+//! Such a session can also add credentials and identifiers. The undo cannot tell those from the
+//! owner's, so it keeps them and names the account.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_accounts::ChangeKind;
 use holdfast_client::{ClientError, v1};
 
-use crate::blame::is_own;
+use crate::blame::{is_own, names};
+use crate::field::is_same;
 use crate::timeline::Entry;
 use crate::write::{find, identifiers};
-use crate::{Change, Edit, Job, Outcome, Value, Writer};
+use crate::{Change, Edit, Field, Job, Outcome, Value, Writer};
 
-/// What has become of the identifiers that the job gave to one account.
+/// What has become of the identifiers and credentials that the job gave to one account.
 #[derive(Default)]
 pub(crate) struct Given {
     identifiers: Vec<v1::Identifier>,
     /// Whether one has left or lost its verification, and no sessions have ended since.
     pub(crate) is_end_owed: bool,
+    /// Whether the job has added an identifier, a verification or a credential.
+    has_opened: bool,
+    /// The identifiers and credentials before their first change, by the job or after it opened
+    /// the account.
+    originals: BTreeMap<Field, Option<Value>>,
+    /// Those to which others have added something after the job opened the account.
+    added_by_others: BTreeSet<Field>,
+    /// Whether only an event shows that others have changed credentials since then. The undo reads
+    /// their rows, which need the root key, only if the job has changed credentials too.
+    has_unread_credential: bool,
 }
 
 impl Given {
@@ -30,6 +46,41 @@ impl Given {
             self.identifiers.extend(lost(to, from).filter(|_| gives).cloned());
         }
         self.is_end_owed &= !entry.ends_sessions;
+        self.follow_ways_in(job, entry);
+    }
+
+    fn follow_ways_in(&mut self, job: &Job, entry: &Entry) {
+        for Change { field, from, to, .. } in &entry.changes {
+            if !matches!(field, Field::Identifiers(_) | Field::Credential(_)) {
+                continue;
+            }
+            let mut events = entry.events.iter();
+            if let Some(own) = events.find(|event| is_own(job, event) && names(event, field)) {
+                self.has_opened |= own.value.kind != ChangeKind::Created && adds_a_way_in(from, to);
+            } else if self.has_opened {
+                self.added_by_others
+                    .extend(adds_a_way_in(from, to).then(|| field.clone()));
+            } else {
+                continue;
+            }
+            self.originals
+                .entry(field.clone())
+                .or_insert_with(|| from.clone());
+        }
+        let mut others = entry.events.iter().filter(|event| !is_own(job, event));
+        let mut fields = entry.changes.iter().map(|change| &change.field);
+        self.has_unread_credential |= self.has_opened
+            && others.any(|event| event.value.fields.iter().any(|name| name == "credentials"))
+            && !fields.any(|field| matches!(field, Field::Credential(_)));
+    }
+
+    /// Whether the account still has an identifier or a credential that someone added after the job
+    /// opened it. `fields` are its current ones.
+    pub(crate) fn has_later_way_in(&self, fields: &BTreeMap<Field, Value>) -> bool {
+        self.has_unread_credential
+            || self.originals.iter().any(|(field, original)| {
+                self.added_by_others.contains(field) && adds_a_way_in(original, &fields.get(field).cloned())
+            })
     }
 }
 
@@ -55,11 +106,19 @@ fn takes_a_way_in(change: &Change) -> bool {
     }
 }
 
+fn adds_a_way_in(from: &Option<Value>, to: &Option<Value>) -> bool {
+    match to {
+        Some(Value::Credential(_)) => !is_same(from.as_ref(), to.as_ref()),
+        _ => lost(to, from).next().is_some(),
+    }
+}
+
 impl Edit {
-    /// Whether a conflict leaves an identifier or a credential that an undo would take away.
+    /// Whether a stranger may still be able to log in: with an identifier or a credential of the
+    /// job that a conflict leaves, or with one that was added after those.
     pub fn keeps_a_way_in(&self) -> bool {
         let is_left = |change: &&Change| matches!(change.outcome, Outcome::Left(_));
-        self.changes.iter().filter(is_left).any(takes_a_way_in)
+        self.has_later_way_in || self.changes.iter().filter(is_left).any(takes_a_way_in)
     }
 }
 

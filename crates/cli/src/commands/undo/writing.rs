@@ -76,7 +76,7 @@ impl Writing {
             unseen.len() as u64,
             0_u64,
         );
-        let (mut ended, mut open) = (0, 0);
+        let (mut ended, mut open) = (0, Vec::new());
         while let Some(edits) = next_round().await.map_err(|error| self.broken_off(error))? {
             for edit in &edits {
                 let fields_before = fields;
@@ -90,7 +90,7 @@ impl Writing {
                 }
                 changed += u64::from(fields > fields_before);
                 ended += u64::from(edit.ends_sessions);
-                open += u64::from(edit.keeps_a_way_in());
+                open.extend(edit.keeps_a_way_in().then(|| edit.account.clone()));
                 if edit.ends_sessions && !self.quiet {
                     bar.suspend(|| self.print_ending(global, &edit.account))?;
                 }
@@ -102,7 +102,7 @@ impl Writing {
         unseen.iter().try_for_each(|name| print_unseen(global, name))?;
         let mut summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
         if let Some(reach) = reach {
-            summary["sessions"] = self.tell_of_sessions(global, reach, [ended, open])?;
+            summary["sessions"] = self.tell_of_sessions(global, reach, ended, &open)?;
         }
         output::result(global.output, &summary, || {
             let matched = counted(matched, "account matches", "accounts match");
@@ -128,13 +128,14 @@ impl Writing {
         })
     }
 
-    /// Says which sessions an undo reaches, and returns that as JSON. `open` counts the accounts
-    /// in which a conflict leaves a way in.
+    /// Says which sessions an undo reaches, and returns that as JSON. `open` has the IDs of the
+    /// accounts that a stranger may still be able to log in to.
     fn tell_of_sessions(
         &self,
         global: &Global,
         reach: &SessionReach,
-        [ended, open]: [u64; 2],
+        ended: u64,
+        open: &[String],
     ) -> Result<Value, Failure> {
         let any = global.account_name("ACCOUNT");
         let (whose, mut lines) = (Whose::Account(&any), Vec::new());
@@ -150,12 +151,13 @@ impl Writing {
             lines.extend(whose.unreached(reach));
             lines.extend([CODES, STAMP].map(String::from));
         }
-        if open > 0 {
+        if !open.is_empty() {
             lines.push(format!(
-                "not reached: a conflict leaves an identifier or a credential in {}, so its holder can still \
-                 log in; if that may be a stranger, remove it and end the account's sessions",
-                counted(open, "account", "accounts")
+                "not reached: an identifier or a credential that was added by the job or after it stays in {}, \
+                 so a stranger may still log in; after a break-in, treat each as taken over:",
+                counted(open.len() as u64, "account", "accounts")
             ));
+            lines.extend(open.iter().map(|account| format!("  {account}")));
         }
         let realm = global.realm_name();
         let realm = realm.trim_start_matches("realms/");
