@@ -30,6 +30,28 @@ import org.springframework.web.bind.annotation.RestController;
 public final class Of050 {
   private Of050() {}
 
+  /** The starter only keeps the sessions. Staff call an API with a password. */
+  static class StaffApi {
+    @Bean
+    UserDetailsService staff() {
+      return Main.staff();
+    }
+
+    @Bean
+    SecurityFilterChain api(HttpSecurity http) throws Exception {
+      return http.httpBasic(withDefaults()).build();
+    }
+  }
+
+  /** Customers come from an issuer, and staff use the form. */
+  static class StaffFormBesideOAuth2 extends Of040.LeftoverUser {
+    @Bean
+    @Override
+    SecurityFilterChain shop(HttpSecurity http) throws Exception {
+      return Main.customers(http).oauth2Login(withDefaults()).build();
+    }
+  }
+
   /** Staff, OAuth2, and a separate cookie whose service knows only IDs. */
   @RestController
   static class Shop {

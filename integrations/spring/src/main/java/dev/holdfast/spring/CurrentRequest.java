@@ -34,14 +34,16 @@ final class CurrentRequest {
 
   /**
    * A missing or expired token counts, because its renewal ends that. A missing role does not. A
-   * cluster that a restore has replaced counts, because the application is about to leave it.
+   * cluster that a restore has replaced counts, as does the restored cluster until the application
+   * is restarted.
    */
   static boolean isOutage(Throwable failure) {
     return failure instanceof HoldfastException.Unavailable
         || failure instanceof HoldfastException.OutcomeUnknown
         || failure instanceof HoldfastException refused
             && (refused.code() == Code.UNAUTHENTICATED
-                || refused.reason().equals("CLUSTER_REPLACED"));
+                || refused.reason().equals("CLUSTER_REPLACED")
+                || refused.reason().equals("WRONG_CLUSTER"));
   }
 
   /** The request's only object of this class. */

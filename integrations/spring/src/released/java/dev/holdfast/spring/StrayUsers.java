@@ -8,8 +8,8 @@ import org.springframework.security.authentication.AuthenticationProvider;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.dao.DaoAuthenticationProvider;
 import org.springframework.security.core.userdetails.UserDetailsService;
+import org.springframework.security.web.authentication.AbstractAuthenticationProcessingFilter;
 import org.springframework.security.web.authentication.UsernamePasswordAuthenticationFilter;
-import org.springframework.security.web.authentication.www.BasicAuthenticationFilter;
 
 /**
  * Finds a bean of staff that has taken the place of the accounts. Release 0.4.0 ignored such a
@@ -19,24 +19,24 @@ import org.springframework.security.web.authentication.www.BasicAuthenticationFi
  */
 record StrayUsers(List<Set<Object>> chains) {
   /**
-   * Whether a chain checks passwords with these users although the application has not added them
-   * there. A table that no chain names is taken for one of customers.
+   * Whether a login form admits these users although the application has not added them there.
+   * Applications of 0.5.0 must keep starting, so nothing counts that can be meant for customers: a
+   * table or a service, or a form beside another kind of login such as OAuth2.
    */
   boolean include(UserDetailsService users) {
-    boolean isOfStaff =
-        OwnChecks.isOnlyInMemory(users) || chains.stream().anyMatch(one -> has(one, users, false));
-    return isOfStaff
+    return OwnChecks.isOnlyInMemory(users)
+        && chains.stream().flatMap(Set::stream).noneMatch(StrayUsers::isOtherLogin)
         && chains.stream()
-            .filter(StrayUsers::takesPasswords)
+            .filter(one -> one.stream().anyMatch(StrayUsers::isForm))
             .anyMatch(one -> has(one, users, true) && !has(one, users, false));
   }
 
-  private static boolean takesPasswords(Collection<?> parts) {
-    return parts.stream()
-        .anyMatch(
-            one ->
-                one instanceof UsernamePasswordAuthenticationFilter
-                    || one instanceof BasicAuthenticationFilter);
+  private static boolean isForm(Object part) {
+    return part instanceof UsernamePasswordAuthenticationFilter;
+  }
+
+  private static boolean isOtherLogin(Object part) {
+    return part instanceof AbstractAuthenticationProcessingFilter && !isForm(part);
   }
 
   /** The global manager is known by the starter's provider, which only it gets unasked. */

@@ -57,10 +57,11 @@ record WiringWarning(CheckedProviders providers, ListableBeanFactory beans)
     for (var users : beans.getBeansOfType(UserDetailsService.class).entrySet()) {
       if (stray.include(users.getValue())) {
         throw new IllegalStateException(
-            "a filter chain that was not given the bean %s would admit its users, and no account. "
+            "a login form would admit the users of the bean %s, and no account. "
                     .formatted(users.getKey())
-                + ADVICE
-                + ". If these users are meant for every chain, set it to 0.5.0");
+                + "If only these users should log in, set holdfast.security.wiring=0.5.0. "
+                + "If accounts should log in instead, as in release 0.4.0, "
+                + "set holdfast.security.wiring=0.4.0");
       }
     }
   }

@@ -39,7 +39,7 @@ class ReleasedApplicationsTest extends WithNode {
     "StaffBean, /admin/login, fails",
     "StaffDirectory, /admin/login, refuses",
     "StaffInline, /admin/login, admits",
-    "StaffTable, /admin/login, fails"
+    "StaffTable, /admin/login, refuses"
   })
   void oneOf040GetsItsWiringBackOrIsToldHow(
       String name, String staffLogin, String without, CapturedOutput log) throws Exception {
@@ -73,6 +73,16 @@ class ReleasedApplicationsTest extends WithNode {
     try (Site site = Site.of(application, arguments(List.of("--holdfast.security." + setting)))) {
       assertEquals("other boss", site.device().post("/login", STAFF));
     }
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"StaffApi", "StaffFormBesideOAuth2"})
+  void oneOf050ThatMeansNoFormForAccountsOnlyGetsAWarning(String name, CapturedOutput log)
+      throws Exception {
+    try (var issuer = new Issuer()) {
+      Site.of(Class.forName("apps.Of050$" + name), arguments(issuer.arguments())).close();
+    }
+    assertThat(log).contains(WARNING);
   }
 
   @Test
