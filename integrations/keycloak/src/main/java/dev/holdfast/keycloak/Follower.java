@@ -50,10 +50,12 @@ final class Follower {
   private static final Duration RETRY = Duration.ofSeconds(5);
   private static final Duration SAVE_INTERVAL = Duration.ofSeconds(30);
   private static final Duration VISIT_INTERVAL = Duration.ofHours(1);
-  private static final String CURSOR = "cursor";
 
-  /** The note of whether the stamp was obeyed during the last visit. */
-  private static final String STAMPED = "stamped";
+  /**
+   * The note with the cursor and the {@link #visitMark}. Earlier releases overwrite the whole note,
+   * so the sessions that they begin after a rollback cause a new visit.
+   */
+  private static final String CURSOR = "cursor";
 
   private static final Set<ChangeKind> LIFECYCLE =
       Set.of(
@@ -152,7 +154,7 @@ final class Follower {
                         request.setCursor(
                             ByteString.copyFrom(
                                 Base64.getDecoder().decode(text.substring(scope.length()))))));
-    inTransaction(rows -> mayLackStamps = !rows.note(rows.ownId(), STAMPED).contains(obeys()));
+    inTransaction(rows -> mayLackStamps = !rows.note(rows.ownId(), CURSOR).contains(visitMark()));
     try {
       acknowledge(ByteString.EMPTY);
     } catch (HoldfastException error) {
@@ -186,6 +188,10 @@ final class Follower {
       if (error instanceof HoldfastException.Invalid || error.reason().equals("CURSOR_EXPIRED")) {
         followedUntil = Instant.EPOCH;
         save(List.of());
+        if (request.hasCursor()) {
+          LOG.log(Level.WARNING, consumer + " has lost its cursor, and starts over: " + error);
+          return;
+        }
       }
       throw error;
     }
@@ -273,7 +279,7 @@ final class Follower {
     ids.forEach(
         id -> inTransaction(rows -> rows.provider().read(id).ifPresent(one -> visit(rows, one))));
     if (!mayLackStamps) {
-      inTransaction(rows -> rows.setNote(rows.ownId(), STAMPED, List.of(obeys())));
+      inTransaction(rows -> rows.addNote(rows.ownId(), CURSOR, visitMark()));
     }
     visitDue = Instant.now().plus(VISIT_INTERVAL);
     LOG.log(
@@ -288,12 +294,23 @@ final class Follower {
     mayLackStamps |= user != null && SessionStamp.isObeyed(model) && user.stamp.value().isEmpty();
   }
 
-  private String obeys() {
-    return Boolean.toString(SessionStamp.isObeyed(model));
+  /** Says that all users were visited with the current setting. */
+  private String visitMark() {
+    return "stamped=" + SessionStamp.isObeyed(model);
   }
 
   private void save(List<String> cursor) {
-    inTransaction(rows -> rows.setNote(rows.ownId(), CURSOR, cursor));
+    inTransaction(
+        rows -> {
+          List<String> note = new ArrayList<>(cursor);
+          if (rows.note(rows.ownId(), CURSOR).contains(visitMark())) {
+            note.add(visitMark());
+          } else if (!mayLackStamps) {
+            mayLackStamps = true;
+            visitDue = Instant.EPOCH;
+          }
+          rows.setNote(rows.ownId(), CURSOR, note);
+        });
   }
 
   private void acknowledge(ByteString cursor) {

@@ -19,6 +19,7 @@ import dev.holdfast.v1.RevokeCredentialRequest;
 import dev.holdfast.v1.RevokeCredentialResponse;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
@@ -28,6 +29,9 @@ final class Vault {
   interface Writer {
     void write(boolean mayEndSessions, LongSupplier change);
   }
+
+  private static final Set<String> USED_OR_CHANGED =
+      Set.of("CREDENTIAL_USED", "ETAG_MISMATCH", "STATE_FORBIDS");
 
   private final Holdfast holdfast;
   private final String name;
@@ -147,7 +151,13 @@ final class Vault {
       return holdfast.call(CredentialServiceGrpc.getRecordLoginMethod(), login.build()).getState()
               == AccountState.ACCOUNT_STATE_ACTIVE
           && isSuccess;
-    } catch (HoldfastException.Conflict | HoldfastException.NotFound usedOrChanged) {
+    } catch (HoldfastException.NotFound gone) {
+      return false;
+    } catch (HoldfastException.Conflict refused) {
+      // Other conflicts, such as a fence, must not look like a wrong password.
+      if (!USED_OR_CHANGED.contains(refused.reason())) {
+        throw refused;
+      }
       return false;
     }
   }

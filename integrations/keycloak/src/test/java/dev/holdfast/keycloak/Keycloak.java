@@ -48,6 +48,7 @@ final class Keycloak {
   final Holdfast holdfast;
   private final Processes processes;
   private String adminToken;
+  private String sharedDatabase;
 
   /** Keycloak's embedded database. */
   private final String database;
@@ -172,7 +173,8 @@ final class Keycloak {
     Processes.await(
         "the database",
         () -> Files.readString(directory.resolve("database.log")).contains("server running"));
-    return "jdbc:h2:tcp://127.0.0.1:" + port + "/./database";
+    sharedDatabase = "jdbc:h2:tcp://127.0.0.1:" + port + "/./database";
+    return sharedDatabase;
   }
 
   static synchronized Keycloak shared() throws Exception {
@@ -314,24 +316,28 @@ final class Keycloak {
             + " union all select user_id from broker_link) where user_id = '"
             + userId
             + "'";
-    return Integer.parseInt(
-        processes
-            .run(
-                Map.of(),
-                Processes.java(
-                    "lib/lib/main/*",
-                    "org.h2.tools.Shell",
-                    "-url",
-                    database + "-copy",
-                    "-user",
-                    "sa",
-                    "-password",
-                    "test",
-                    "-sql",
-                    query))
-            .lines()
-            .toList()
-            .get(1));
+    return Integer.parseInt(sql(database + "-copy", query).lines().toList().get(1));
+  }
+
+  /** Runs a statement in the database of a pair. A single server locks its database. */
+  void execute(String statement) throws Exception {
+    sql(sharedDatabase, statement);
+  }
+
+  private String sql(String url, String statement) throws Exception {
+    return processes.run(
+        Map.of(),
+        Processes.java(
+            "lib/lib/main/*",
+            "org.h2.tools.Shell",
+            "-url",
+            url,
+            "-user",
+            "sa",
+            "-password",
+            "test",
+            "-sql",
+            statement));
   }
 
   String log() throws IOException {

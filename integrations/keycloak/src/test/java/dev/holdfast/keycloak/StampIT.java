@@ -390,7 +390,7 @@ class StampIT {
     return visit;
   }
 
-  private Realm create(String name, String caller) throws Exception {
+  Realm create(String name, String caller) throws Exception {
     Realm realm = new Realm(keycloak, name, name);
     keycloak.cluster.command("realm", "create", name);
     realm.create(List.of());
@@ -398,7 +398,7 @@ class StampIT {
     return realm;
   }
 
-  private void awaitVisit(Realm realm, int users) throws InterruptedException {
+  void awaitVisit(Realm realm, int users) throws InterruptedException {
     Processes.await("the visit", () -> visits(realm, Integer.toString(users)) > 0);
   }
 

@@ -1,5 +1,6 @@
 package dev.holdfast.keycloak;
 
+import static dev.holdfast.keycloak.People.user;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import org.junit.jupiter.api.AfterAll;
@@ -22,6 +23,17 @@ class TwoServersIT extends StampIT {
   @Test
   void theServersFormOneCluster() throws Exception {
     assertTrue(keycloak.log().lines().anyMatch(one -> one.matches(".*cluster view.* \\(2\\) .*")));
+  }
+
+  /** Release 0.6.0 begins sessions without a stamp, and overwrites the cursor's note. */
+  @Test
+  void usersAreVisitedAgainAfterAnEarlierReleaseHasRun() throws Exception {
+    Realm mixed = create("mixed", "keycloak");
+    awaitVisit(mixed, 0);
+    mixed.load(user("idle"));
+    mixed.path("idle");
+    keycloak.execute("delete from fed_user_attribute where name = 'holdfast:cursor'");
+    awaitVisit(mixed, 1);
   }
 
   @Test
