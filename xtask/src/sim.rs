@@ -1,9 +1,9 @@
 //! `cargo xtask sim`: runs simulated clusters, built with `--cfg madsim` in a separate target
 //! directory.
 //!
-//! The program `holdfast-sim` does the work (`crates/testing/sim/src/command_line.rs`). This module builds
-//! it, and passes options that depend on the checkout: the commit, seeds derived from it, and the
-//! directory for reports of failed runs.
+//! The program `holdfast-sim` does the work (`crates/testing/sim/src/command_line.rs`). This
+//! module builds it, and passes options that depend on the checkout: the commit, seeds derived from
+//! it, and the directory for reports of failed runs.
 
 use std::path::PathBuf;
 use std::process::Command;
