@@ -1,6 +1,7 @@
 //! `holdfast move`, with a real PostgreSQL: a shop moves in and out again while its users write.
 
 mod bad_days;
+mod busy_site;
 mod hidden;
 mod ids;
 mod loading;

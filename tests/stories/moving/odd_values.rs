@@ -85,7 +85,8 @@ async fn a_hash_comes_back_as_it_left_and_other_losses_are_named_by_part() {
     ] {
         site.holdfast(words, 0, "").await;
     }
-    site.expect("back", 4, "open problems: 4").await;
+    // Another code of a ban is accepted without a setting.
+    site.expect("back", 4, "open problems: 3").await;
     let parts = site.sql("SELECT detail FROM holdfast_move.problems ORDER BY user_id");
     let parts: Vec<&str> = parts.lines().collect();
     let expected = [
@@ -110,7 +111,7 @@ async fn a_hash_comes_back_as_it_left_and_other_losses_are_named_by_part() {
     .await;
     site.holdfast("account unrestrict 6 banned", 0, "").await;
     site.settings("pause_seconds_max = 120");
-    site.expect("back", 4, "open problems: 4").await;
+    site.expect("back", 4, "open problems: 3").await;
     site.settings(&format!("pause_seconds_max = 120\naccept = {expected:?}"));
     site.expect("back", 0, "").await;
     assert_eq!(hashes(), before);

@@ -285,8 +285,9 @@ async fn a_user_who_keeps_changing_does_not_block_the_return() {
         }
         unreachable!("the realm closes");
     });
-    site.until("SELECT count(*) > 0 FROM holdfast_move.problems")
+    site.until("SELECT name LIKE 'Ada %' FROM users WHERE id = 2")
         .await;
+    site.expect("verify", 0, "").await;
     site.expect("back", 0, "the source takes the writes").await;
     assert_eq!(
         site.sql("SELECT name FROM users WHERE id = 2"),

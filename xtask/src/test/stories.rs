@@ -67,6 +67,7 @@ pub(super) const AREAS: &[(&str, Group, &[&str])] = &[
     ("monitoring", Operations, &["the_log_level_changes_while_the_node_runs"]),
     ("moving", Moves, &[
         "the_rehearsal_of_the_page_works",
+        "busy_site::django_switches_returns_and_finishes_under_wrong_passwords",
         "unqueued::a_generated_id_must_be_one_that_triggers_see",
     ]),
     ("openapi", Libraries, &["real_answers_fit_the_description_of_the_api"]),

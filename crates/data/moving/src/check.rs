@@ -13,6 +13,7 @@ use holdfast_client::v1::credential::Value;
 use holdfast_formats::providers::{self, Converted, Mapping};
 use holdfast_sinks::Error;
 use serde::Serialize;
+use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use self::collisions::Collisions;
@@ -24,7 +25,9 @@ use crate::{Attempt, Move, Progress, catalog, encoding, once, problems, realm, t
 
 /// Estimates for a realistic account. `docs/performance.md` has measurements.
 const ACCOUNT_BYTES: u64 = 704;
-const USERS_PER_SECOND: u32 = 5_000;
+const USERS_PER_SECOND: u32 = 3_500;
+
+const LONG_COPY_SECONDS: u64 = 3_600;
 
 /// Further kinds of findings are counted together.
 const KINDS_MAX: usize = 200;
@@ -102,7 +105,9 @@ impl Move {
             checked
                 .obstacles
                 .extend(needs.iter().filter_map(|need| need.as_ref().err()).map(told));
+            let began = Instant::now();
             Box::pin(session.check_users(&mut checked, progress)).await?;
+            let measured_seconds = began.elapsed().as_secs();
             for path in session.view.mapping.unmet() {
                 checked
                     .warnings
@@ -112,7 +117,12 @@ impl Move {
                 .users_per_second_max
                 .map_or(u32::MAX, Into::into)
                 .min(USERS_PER_SECOND);
-            checked.copy_seconds = checked.users.div_ceil(rate.into());
+            // The copy does all that this check has done, and also writes.
+            checked.copy_seconds = checked.users.div_ceil(rate.into()).max(measured_seconds);
+            if checked.copy_seconds > LONG_COPY_SECONDS {
+                let hint = "the copy takes over an hour; `holdfast move load` fills a new cluster faster";
+                checked.warnings.push(hint.to_owned());
+            }
             checked.bytes_per_node = checked.users * ACCOUNT_BYTES;
             Ok(checked)
         }))

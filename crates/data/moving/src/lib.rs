@@ -43,6 +43,7 @@ mod put_back;
 mod queue;
 mod realm;
 mod released;
+mod restrictions;
 mod run;
 mod session;
 mod settings;

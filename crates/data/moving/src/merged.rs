@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Deleted, Merged};
-use holdfast_types::AccountId;
 use tokio_postgres::Client;
 
 use crate::Attempt;
@@ -17,9 +16,6 @@ use crate::session::Session;
 
 const MERGED: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
-
-/// How many accounts one call reads.
-const BATCH: usize = 100;
 
 /// A mirror cannot write a merged account. Undoing the merge later would not bring the row's bans.
 pub(crate) async fn refuse_acceptance(db: &Client) -> Attempt<()> {
@@ -49,21 +45,11 @@ impl Session<'_> {
 
     /// Those of the users whose accounts are merged into others.
     pub(crate) async fn merged_among(&self, ids: &[String]) -> Attempt<BTreeSet<String>> {
-        let Session { of, view, .. } = self;
-        let valid = ids.iter().filter(|id| AccountId::new(id.as_str()).is_ok());
-        let names: Vec<String> = valid.map(|id| format!("{}/accounts/{id}", of.realm)).collect();
-        let mut all = BTreeSet::new();
-        for some in names.chunks(BATCH) {
-            let request = v1::BatchGetAccountsRequest {
-                parent: of.realm.clone(),
-                names: some.to_vec(),
-                ..Default::default()
-            };
-            let accounts = of.client.batch_get_accounts(request, &of.call).await?.accounts;
-            let merged = accounts.iter().filter(|one| one.state() == Merged);
-            all.extend(merged.map(|one| view.spelled(&one.account_id)));
-        }
-        Ok(all)
+        let accounts = self.accounts(ids).await?.into_iter();
+        Ok(accounts
+            .filter(|(_, one)| one.state() == Merged)
+            .map(|(id, _)| id)
+            .collect())
     }
 
     /// Adds the merges whose survivors are purged, so that their rows are deleted.

@@ -1,34 +1,27 @@
 //! The users whose accounts are not equal to their rows. A problem ends once they are equal.
 
+mod advice;
 mod facts;
+mod open;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime};
 
 use holdfast_client::v1;
 use holdfast_formats::providers::Converted;
 use holdfast_wire::status::differing_paths;
 use serde::Serialize;
-use tokio::time::Instant;
-use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 pub(crate) use self::facts::{Cause, Facts};
+pub(crate) use self::open::Open;
+use crate::Attempt;
 use crate::encoding::Encoding;
 use crate::importer::Results;
 use crate::released::{self, Setup};
-use crate::settings::Settings;
 use crate::view::{User, Users};
-use crate::{Attempt, POLL, refusal};
 
-/// How many problems a report lists. The table has all.
-const SHOWN_MAX: i64 = 50;
-
-/// How long a problem may take to end by itself, as the collision in a swap of addresses does.
-const SETTLING: Duration = Duration::from_secs(2);
-
-/// The time, and the next transaction's ID in the form that rows have.
-const MOMENT: &str = "SELECT now(), txid_current() % 4294967296";
+/// An extra path of a row with values that could not be converted. No setting accepts it.
+const UNCONVERTED: &str = "unconverted";
 
 pub(crate) const COLLISION: &str = "collision";
 pub(crate) const UNREADABLE: &str = "unreadable";
@@ -55,9 +48,11 @@ pub struct Problem {
     pub kind: String,
     /// The fields, and what is wrong with them. It has no secret.
     pub detail: String,
+    /// What to do about it.
+    pub advice: String,
     #[serde(skip)]
     pub(crate) cause: Option<Cause>,
-    /// The fields or parts that differ, with commas, if nothing else is wrong.
+    /// The fields or parts that differ, with commas.
     #[serde(skip)]
     pub(crate) paths: Option<String>,
 }
@@ -68,6 +63,7 @@ impl Problem {
             user_id: user_id.to_owned(),
             kind: kind.to_owned(),
             detail,
+            advice: String::new(),
             cause: None,
             paths: None,
         }
@@ -96,7 +92,10 @@ pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
             }
             (User::Absent { .. }, Some(result)) => new(kind_of(result), result.message.clone()),
             (User::Present(user), Some(result)) if kind_of(result) == DIFFERS => Problem {
-                paths: user.losses.is_empty().then(|| differing_paths(result)),
+                paths: Some(match user.losses.is_empty() {
+                    true => differing_paths(result),
+                    false => format!("{}, {UNCONVERTED}", differing_paths(result)),
+                }),
                 ..new(DIFFERS, with_losses(Some(differing_paths(result)), user))
             },
             (User::Present(user), Some(result)) => Problem {
@@ -137,6 +136,29 @@ pub(crate) fn fields(result: &v1::ImportItemResult) -> Vec<String> {
         .iter()
         .map(|wrong| wrong.field.clone())
         .collect()
+}
+
+/// The fields in which a comparison has found differences, or their parts where it names them.
+pub(crate) fn paths(result: &v1::ImportItemResult) -> Vec<String> {
+    differing_paths(result).split(", ").map(str::to_owned).collect()
+}
+
+/// Replaces the [`paths`] of a result.
+pub(crate) fn set_paths(result: &mut v1::ImportItemResult, mut paths: Vec<String>) {
+    paths.sort();
+    result.violations.clear();
+    result.violations.resize_with(paths.len(), Default::default);
+    for (violation, path) in result.violations.iter_mut().zip(paths) {
+        violation.field = path;
+    }
+}
+
+/// The field that a path such as `credentials.display_name` is a part of.
+pub(crate) fn field_of(path: &str) -> &str {
+    match path.split_once('.') {
+        Some((field, _)) if field != "attributes" => field,
+        _ => path,
+    }
 }
 
 /// Makes all problems [`HELD`].
@@ -309,110 +331,4 @@ pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> 
         (id, false) => format!("warning: --accept names {id:?}, who has no problem"),
     };
     Ok(db.query(&sql, &[&ids]).await?.iter().map(warning).collect())
-}
-
-/// What to do about a user who keeps changing. The row of such a user may differ at each
-/// comparison, only because the next change is still on its way.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Busy {
-    Counted,
-    /// For a step that looks at the problems again while no side takes writes.
-    Spared,
-}
-
-/// The problems that are not accepted.
-pub(crate) struct Open {
-    pub(crate) count: u64,
-    pub(crate) first: Vec<Problem>,
-}
-
-impl Open {
-    pub(crate) async fn read(db: &Client, settings: &Settings) -> Attempt<Self> {
-        let condition = format!("NOT {}", Facts::of(db).await?.is_accepted());
-        Open::select(db, &condition, &[&settings.accept]).await
-    }
-
-    /// Those that were found by the time of a row of [`MOMENT`].
-    async fn found_by(db: &Client, settings: &Settings, moment: &Row, busy: Busy) -> Attempt<Self> {
-        let (time, transaction): (SystemTime, i64) = (moment.get(0), moment.get(1));
-        let is_accepted = Facts::of(db).await?.is_accepted();
-        let mut condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
-        if busy == Busy::Spared {
-            // Each comparison writes its problem again, and only a change causes one.
-            condition += &format!(" AND NOT (kind = '{DIFFERS}' AND age(xmin) < age('{transaction}'::xid))");
-        }
-        Open::select(db, &condition, &[&settings.accept, &time]).await
-    }
-
-    /// That of one user.
-    pub(crate) async fn of_user(db: &Client, settings: &Settings, id: &str) -> Attempt<Self> {
-        let condition = format!("NOT {} AND user_id = $2", Facts::of(db).await?.is_accepted());
-        Open::select(db, &condition, &[&settings.accept, &id]).await
-    }
-
-    /// Those in which the account may be right, and the row wrong.
-    pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
-        let is_merged = Facts::of(db).await?.has(Cause::Merged);
-        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD} OR {is_merged})");
-        Open::select(db, &condition, &[]).await
-    }
-
-    async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
-        let sql = format!(
-            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {HELD}
-                    THEN '; {MAY_BE_NEWER}' ELSE '' END,
-                    count(*) OVER () FROM holdfast_move.problems
-             WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}",
-            Facts::of(db).await?.is_unread()
-        );
-        let rows = db.query(&sql, values).await?;
-        let first = rows
-            .iter()
-            .map(|row| Problem::new(row.get(0), row.get(1), row.get(2)));
-        Ok(Open {
-            count: rows.first().map_or(0, |row| row.get::<_, i64>(3).unsigned_abs()),
-            first: first.collect(),
-        })
-    }
-
-    /// Those that are there now, and do not end when `catch_up` has let `run` see all changes.
-    pub(crate) async fn lasting(
-        db: &Client,
-        settings: &Settings,
-        busy: Busy,
-        catch_up: impl AsyncFn() -> Attempt<()>,
-    ) -> Attempt<Self> {
-        catch_up().await?;
-        let now = db.query_one(MOMENT, &[]).await?;
-        let end = Instant::now() + SETTLING;
-        let mut open = Open::found_by(db, settings, &now, busy).await?;
-        let mut is_last = false;
-        while open.count > 0 && !is_last {
-            is_last = Instant::now() >= end;
-            tokio::time::sleep(4 * POLL).await;
-            retry_collisions(db).await?;
-            catch_up().await?;
-            open = Open::found_by(db, settings, &now, busy).await?;
-        }
-        Ok(open)
-    }
-
-    pub(crate) fn require_none(&self) -> Attempt<()> {
-        let Some(Problem {
-            user_id,
-            kind,
-            detail,
-            ..
-        }) = self.first.first()
-        else {
-            return Ok(());
-        };
-        Err(refusal(
-            format!(
-                "open problems: {}, such as user {user_id:?} ({kind}: {detail})",
-                self.count
-            ),
-            "`holdfast move status` lists them; mend each, or accept its loss with --accept ID",
-        ))
-    }
 }

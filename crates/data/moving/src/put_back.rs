@@ -15,7 +15,7 @@ use crate::encoding::{Encoding, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, refusal, told, without_values};
+use crate::{Attempt, catalog, refusal, restrictions, told, without_values};
 
 /// Begins a transaction that passes the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
@@ -67,13 +67,15 @@ impl PutBack {
     ) -> Attempt<Vec<Arguments>> {
         let ids = changes.iter().map(|change| session.user_of(change)).collect();
         let rows = session.view.users(session.db, &ids).await?;
+        let stores_lockouts = session.view.mapping.has_end_of(restrictions::LOCKOUT);
         let mut all = Vec::new();
         for mut change in changes {
             let id = session.user_of(&change);
             // Only the purge of a whole realm has no accounts, and it must not empty the source.
-            let account = change
+            let mut account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
+            restrictions::hide_lockout(&mut account, stores_lockouts);
             let mut secrets = change.secrets.unwrap_or_default();
             // The function would delete what the account never got. The user has a problem instead.
             if has_more_credentials(&rows[&id], &secrets) {

@@ -1,10 +1,14 @@
 //! The realm's side of a move: whose mirror it is, and its changes.
 
+use std::collections::BTreeMap;
+
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Watch, v1};
 use holdfast_sinks::{Acknowledger, Trouble};
+use holdfast_types::AccountId;
 use tokio_postgres::Client;
 
+use crate::session::Session;
 use crate::state::State;
 use crate::{Attempt, Move, refusal, timeline};
 
@@ -13,6 +17,9 @@ const CONSUMER: &str = "moved-from-postgres";
 
 /// A user whom the view hides by mistake is purged after the realm's grace, and that is final.
 const GRACE_SECONDS_MIN: i64 = 24 * 3_600;
+
+/// The most accounts that `BatchGetAccounts` returns.
+const BATCH_MAX: usize = 100;
 
 pub(crate) const MISSED_RETURN: &str = "the source may have missed a switch and the return";
 
@@ -51,6 +58,32 @@ pub(crate) async fn retarget(db: &Client, found: &str) -> Attempt<()> {
     Ok(())
 }
 
+impl Session<'_> {
+    /// The accounts of those of these users that have one, by their IDs in the source.
+    pub(crate) async fn accounts(&self, ids: &[String]) -> Attempt<BTreeMap<String, v1::Account>> {
+        let Session { of, view, .. } = self;
+        let valid = ids.iter().filter(|id| AccountId::new(id.as_str()).is_ok());
+        let names: Vec<String> = valid.map(|id| format!("{}/accounts/{id}", of.realm)).collect();
+        let mut all = BTreeMap::new();
+        for batch in names.chunks(BATCH_MAX) {
+            let request = v1::BatchGetAccountsRequest {
+                parent: of.realm.clone(),
+                names: batch.to_vec(),
+                ..Default::default()
+            };
+            let accounts = Box::pin(of.client.batch_get_accounts(request, &of.call))
+                .await?
+                .accounts;
+            all.extend(
+                accounts
+                    .into_iter()
+                    .map(|one| (view.spelled(&one.account_id), one)),
+            );
+        }
+        Ok(all)
+    }
+}
+
 impl Move {
     pub(crate) async fn get_realm(&self) -> Attempt<v1::Realm> {
         let request = v1::GetRealmRequest {
@@ -78,13 +111,19 @@ impl Move {
         format!("{} of the cluster {cluster}", self.realm)
     }
 
+    pub(crate) fn restore_hint(&self) -> String {
+        let id = self.realm.trim_start_matches("realms/");
+        format!(
+            "if the cluster was restored, start `holdfast move run --confirm {id}` against it, and verify"
+        )
+    }
+
     pub(crate) async fn require_target(&self, state: &State) -> Attempt<()> {
         let found = self.target().await?;
         match &state.target {
             Some(target) if *target != found => Err(refusal(
                 format!("this move goes to {target}, not to {found}"),
-                "check --realm and the endpoints; if the cluster was restored, go on with \
-                 `holdfast move run --confirm REALM`, and verify",
+                format!("check --realm and the endpoints; {}", self.restore_hint()),
             )),
             _ => Ok(()),
         }

@@ -4,6 +4,7 @@
 
 mod backward;
 mod forward;
+mod pending;
 mod witness;
 
 use std::collections::BTreeSet;
@@ -11,8 +12,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_sinks::{Error, Outage, Trouble};
-use holdfast_types::AccountId;
+use holdfast_sinks::{Error, ErrorKind, Outage, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
@@ -100,7 +100,7 @@ impl Move {
                 {
                     return Err(cause);
                 }
-                return Err(error);
+                return Err(self.with_restore_hint(error));
             }
             outage.wait(&why).await;
             if !is_connected {
@@ -114,6 +114,18 @@ impl Move {
                 };
                 outage.over();
             }
+        }
+    }
+
+    /// The general hints of these reasons say to connect to the restored cluster. A move needs more.
+    fn with_restore_hint(&self, error: Error) -> Error {
+        match &error.kind {
+            ErrorKind::Cluster(cause)
+                if ["CLUSTER_REPLACED", "WRONG_CLUSTER"].contains(&cause.reason.as_str()) =>
+            {
+                error.hint(format!("check the endpoints; {}", self.restore_hint()))
+            }
+            _ => error,
         }
     }
 
@@ -212,19 +224,6 @@ impl Move {
         Ok(())
     }
 
-    async fn has_account(&self, id: &str) -> Attempt<bool> {
-        if AccountId::new(id).is_err() {
-            return Ok(false);
-        }
-        let request = v1::BatchGetAccountsRequest {
-            parent: self.realm.clone(),
-            names: vec![format!("{}/accounts/{id}", self.realm)],
-            ..v1::BatchGetAccountsRequest::default()
-        };
-        let found = self.client.batch_get_accounts(request, &self.call).await?;
-        Ok(found.not_found_names.is_empty())
-    }
-
     /// Fails if a standby may have missed both the copy to a restored cluster and the switch to it.
     async fn require_no_missed_cluster(&self, db: &Client, state: &State) -> Attempt<()> {
         let Some(known) = &state.target else { return Ok(()) };
@@ -310,16 +309,18 @@ impl Session<'_> {
     /// The oldest entries of the queue. An ID that fits neither the view nor an account becomes a
     /// problem instead. That stops the next step, but not the changes of other users.
     async fn entries(&self) -> Attempt<Entries> {
-        let Session { db, view, of, .. } = self;
+        let Session { db, view, .. } = self;
         let mut entries = Entries::read(db).await?;
         let unfit: Vec<&String> = entries.changed.iter().filter(|id| !view.can_have(id)).collect();
         if unfit.is_empty() {
             return Ok(entries);
         }
         let mut strays = Vec::new();
-        for id in problems::unexplained(db, &unfit).await? {
+        let unexplained = problems::unexplained(db, &unfit).await?;
+        let accounts = Box::pin(self.accounts(&unexplained)).await?;
+        for id in unexplained {
             // The move itself queues accounts that were created in Holdfast, with any ID.
-            if !Box::pin(of.has_account(&id)).await? {
+            if !accounts.contains_key(&id) {
                 entries.changed.remove(&id);
                 strays.push(id);
             }
@@ -333,10 +334,19 @@ impl Session<'_> {
         &self,
         comparer: &mut Importer<'_>,
         ids: &BTreeSet<String>,
-        is_switched: bool,
+        state: &State,
     ) -> Attempt<()> {
+        let is_switched = matches!(state.phase, Phase::Switched | Phase::Closing);
         let mut users = self.view.users(self.db, ids).await?;
-        let results = comparer.send(&users).await?;
+        let mut results = comparer.send(&users).await?;
+        Box::pin(self.compare_restrictions(comparer, &mut users, &mut results)).await?;
+        // During a return, no later comparison would follow, so every difference counts.
+        let lagging = match (state.phase, &state.cursor, &state.complete_time) {
+            (Phase::Switched, Some(_), Some(time)) => {
+                Box::pin(self.ignore_pending(&mut users, &mut results, time)).await?
+            }
+            _ => BTreeSet::new(),
+        };
         let mut found = problems::of(&users, &results);
         // An acceptance holds only while the description stays the same.
         for problem in &mut found {
@@ -352,6 +362,8 @@ impl Session<'_> {
         self.keep_kinds(&users, &mut found, is_switched).await?;
         Box::pin(self.name_merged(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await?;
+        // A partial comparison does not prove that a row is equal to its account.
+        users.retain(|id, _| !lagging.contains(id));
         protected::update(self.db, &users, &found, is_switched).await
     }
 

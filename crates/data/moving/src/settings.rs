@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use holdfast_sinks::Error;
 use serde::Deserialize;
 
+use crate::restrictions;
+
 /// What `accept` may name, besides attributes. Any other difference may be a lost account,
 /// password, ban, withdrawal or deletion.
 const ACCEPTABLE: &str = "activity create_time display_name labels locale time_zone \
@@ -14,6 +16,11 @@ const ACCEPTABLE: &str = "activity create_time display_name labels locale time_z
     credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \
     identifiers.create_time identifiers.login_enabled identifiers.secondary identifiers.spelling \
     identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time";
+
+/// Whether the setting `accept` may name this path.
+pub(crate) fn is_acceptable(path: &str) -> bool {
+    path.starts_with("attributes.") || ACCEPTABLE.split(' ').any(|one| one == path)
+}
 
 /// `docs/reference/moves.md` describes the fields.
 #[derive(Deserialize)]
@@ -42,7 +49,7 @@ impl Settings {
 
     fn parse(text: &str) -> Result<Self, String> {
         // The whole error would show the line, which may have a password.
-        let settings: Self = toml::from_str(text).map_err(|error| {
+        let mut settings: Self = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
             format!("line {line}: {}", error.message())
@@ -50,14 +57,13 @@ impl Settings {
         if settings.tables.is_empty() {
             return Err("[tables] needs each table of the view, with the column of the user's ID".to_owned());
         }
-        let is_acceptable = |field: &&String| {
-            field.starts_with("attributes.") || ACCEPTABLE.split(' ').any(|one| one == *field)
-        };
         if let Some(field) = settings.accept.iter().find(|field| !is_acceptable(field)) {
             return Err(format!(
                 "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE}"
             ));
         }
+        // Most sources have one flag for all bans. A return reports each code that it replaces.
+        settings.accept.push(restrictions::CODE.to_owned());
         Ok(settings)
     }
 

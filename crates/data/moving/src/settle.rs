@@ -87,7 +87,10 @@ impl Move {
             // If both were equal, nothing was put back, and nothing was compared.
             queue::add(&db, &ids, true).await?;
             Box::pin(session.catch_up()).await?;
-            Ok(Open::of_user(&db, &self.settings, &ids[0]).await?.first.pop())
+            Ok(Open::of_user(&db, &self.settings.accept, &ids[0])
+                .await?
+                .first
+                .pop())
         }))
         .await
     }

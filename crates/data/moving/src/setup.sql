@@ -69,7 +69,7 @@ DO $$ BEGIN
     IF to_regclass('holdfast_move.protected') IS NULL THEN
         ALTER TABLE holdfast_move.problems
             ADD cause text,      -- if it is handled in its own way
-            ADD paths text[],    -- what differs, if nothing else is wrong
+            ADD paths text[],    -- what differs
             ADD vanished bigint; -- how many users had vanished with this one
         -- The rows that hold something which their accounts never got. No change is put back to them.
         CREATE TABLE holdfast_move.protected (

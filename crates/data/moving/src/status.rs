@@ -86,7 +86,7 @@ impl Move {
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
                        FROM holdfast_move.queue");
             let counts = db.query_one(&sql, &[&self.settings.accept]).await?;
-            let open = Open::read(&db, &self.settings).await?;
+            let open = Open::read(&db, &self.settings.accept).await?;
             let rate = state.copied_per_second.filter(|_| users > state.copied);
             Ok(Status {
                 phase: state.phase,

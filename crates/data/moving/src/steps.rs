@@ -8,11 +8,10 @@ use holdfast_sinks::{Error, Trouble};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::problems::Busy;
 use crate::session::{Lock, require_run};
 use crate::state::{Phase, State, held_up};
 use crate::status::POSITION_LOST;
-use crate::{Attempt, Move, POLL, catalog, merged, once, problems, realm, refusal, timeline};
+use crate::{Attempt, Move, POLL, catalog, merged, once, problems, realm, refusal, restrictions, timeline};
 
 const VERIFIES_FIRST: &str = "the verification is void, so all users are compared first";
 const MAY_BE_NEWER: &str = "the realm may have changes that the source lacks";
@@ -38,7 +37,10 @@ impl Move {
                     }
                     Box::pin(session.try_put_back()).await?;
                     merged::refuse_acceptance(&db).await?;
-                    session.lasting_problems(Busy::Counted).await?.require_none()?;
+                    session
+                        .lasting_problems(&self.settings.accept)
+                        .await?
+                        .require_none()?;
                     Phase::Fenced
                 }
                 Phase::Switched if !realm::is_switched(&realm) => Phase::Opening,
@@ -85,7 +87,11 @@ impl Move {
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
                     merged::refuse_acceptance(&db).await?;
-                    session.lasting_problems(Busy::Spared).await?.require_none()?;
+                    session
+                        .lasting_problems(&self.settings.accept)
+                        .await?
+                        .require_none()?;
+                    Box::pin(session.warn_of_replaced_bans()).await?;
                     self.enter(&db, state, Phase::Closing).await?;
                 }
                 Phase::Closing | Phase::Forced => {}
@@ -176,13 +182,15 @@ impl Move {
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
         // The observer may be done before the worker has looked.
         worker.check_witness(state).await?;
+        // The rows are given up, so it does no harm that one bans its user for too long.
+        let accept = [&self.settings.accept[..], &[restrictions::EXPIRE_TIME.to_owned()]].concat();
         let open = tokio::select! {
             biased;
             ended = Box::pin(worker.backward(state)) => {
                 ended?;
                 return Err(Trouble::Passing("the move has changed meanwhile".to_owned()));
             }
-            open = observer.lasting_problems(Busy::Counted) => open?,
+            open = observer.lasting_problems(&accept) => open?,
         };
         db.batch_execute("ROLLBACK").await?;
         if State::read(db).await?.cursor.is_none() {

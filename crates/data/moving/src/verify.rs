@@ -11,7 +11,7 @@ use holdfast_sinks::Error;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::problems::{self, Busy, Open, Problem};
+use crate::problems::{self, Open, Problem};
 use crate::released::Setup;
 use crate::run::has_reached;
 use crate::session::{Session, require_run};
@@ -65,7 +65,7 @@ impl Move {
             if let Some(epoch) = lists_in {
                 Box::pin(session.protect_hidden(epoch)).await?;
             }
-            let open = session.lasting_problems(Busy::Counted).await?;
+            let open = session.lasting_problems(&self.settings.accept).await?;
             let after = self.session(&db).await?.foundations().await?;
             let sql =
                 "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now(), note = NULL WHERE epoch = $1";
@@ -179,12 +179,9 @@ impl Session<'_> {
     }
 
     /// The open problems that no change on its way solves.
-    pub(crate) async fn lasting_problems(&self, busy: Busy) -> Attempt<Open> {
+    pub(crate) async fn lasting_problems(&self, accept: &[String]) -> Attempt<Open> {
         Box::pin(self.find_purged()).await?;
-        Box::pin(Open::lasting(self.db, &self.of.settings, busy, async || {
-            self.catch_up().await
-        }))
-        .await
+        Box::pin(Open::lasting(self.db, accept, async || self.catch_up().await)).await
     }
 
     /// Returns the number of users, and of those that it has queued. With the epoch `lists_in`, it

@@ -9,12 +9,12 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted}
 use holdfast_sinks::Trouble;
 use tokio_postgres::Client;
 
-use crate::Attempt;
 use crate::problems::{self, Cause, DIFFERS, Facts, HELD, Problem, UNREADABLE};
 use crate::protected::{self, Listed, Protected, Reason};
 use crate::released::Setup;
 use crate::session::Session;
 use crate::view::{User, Users};
+use crate::{Attempt, restrictions};
 
 /// The restriction of an account whose row may have a ban. A person can lift it.
 pub(crate) const RESTRICTION: &str = "source_unreadable";
@@ -42,6 +42,16 @@ pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String])
 
 pub(crate) fn has_restriction(account: &v1::Account, code: &str) -> bool {
     account.restrictions.iter().any(|one| one.code == code)
+}
+
+/// Whether a change can have done no more than add or end a lockout. A stranger's wrong passwords
+/// must not undo the acceptance of a problem.
+pub(crate) fn is_only_lockout(change: &v1::AccountChange) -> bool {
+    let is_no_ban = |one: &v1::Restriction| restrictions::is_lockout(one) || one.code == RESTRICTION;
+    let has_no_ban = |account: &v1::Account| {
+        has_restriction(account, RESTRICTION) && account.restrictions.iter().all(is_no_ban)
+    };
+    change.fields == [restrictions::FIELD] && change.account.as_ref().is_some_and(has_no_ban)
 }
 
 /// Whether a person has settled the row of this account, and the account has the result.

@@ -108,22 +108,14 @@ fn problems(first: &[Problem], count: u64) -> String {
         return String::new();
     }
     let rows = first.iter().map(|one| {
-        let advice = match one.kind.as_str() {
-            "collision" => "change one of the two users",
-            "differs" => "find the cause, such as the view or put_back; repeat the change, verify --repair, or accept it",
-            "purged" => "delete the row",
-            "vanished" => "mend the view, or raise deletions_per_minute_max",
-            "unreadable" => {
-                "mend the row, the view or the mapping; after the switch, then run `holdfast move settle`"
-            }
-            _ => "mend the row, the view or the mapping",
-        };
         // Quotation marks show an empty ID, and spaces around one.
         let id = match holdfast_types::AccountId::new(one.user_id.as_str()) {
             Ok(_) => one.user_id.clone(),
             Err(_) => format!("{:?}", one.user_id),
         };
-        [&id, &one.kind, &one.detail, advice].map(printable).into()
+        [&id, &one.kind, &one.detail, &one.advice]
+            .map(|text| printable(text))
+            .into()
     });
     let table = output::table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());
     match count > first.len() as u64 {

@@ -14,6 +14,7 @@ use holdfast_wire::v1;
 
 pub(crate) use self::file::MAPPED_MAX;
 pub(super) use self::file::UNDECIDED;
+use super::bar::Bar;
 use super::meaning::Meaning;
 use super::password::Parts;
 use super::programs::{PROGRAMS, Program};
@@ -104,6 +105,14 @@ impl Mapping {
     /// Adds a setting of the hashes that do not state it.
     pub fn add_hash_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
         self.hash.say(name, value).map_err(|why| format!("--hash: {why}"))
+    }
+
+    /// Whether an assigned column can hold the end of the restriction with this code.
+    pub fn has_end_of(&self, code: &str) -> bool {
+        self.given.iter().any(|(meaning, _)| match meaning {
+            Meaning::Bar(Bar::Until(own)) => own == code,
+            meaning => matches!(meaning, Meaning::Field(Column::RestrictionEnds)),
+        })
     }
 
     /// An assigned field that only a table can have, because each service has its own place for it.

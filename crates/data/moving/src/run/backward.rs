@@ -55,6 +55,9 @@ impl Session<'_> {
         if self.setup == Setup::Current {
             Box::pin(self.complete_list(state)).await?;
         }
+        if state.phase == Phase::Switched {
+            self.queue_differing_bans().await?;
+        }
         let acknowledger = self.of.register().await?;
         let ended = tokio::select! {
             biased;
@@ -105,20 +108,20 @@ impl Session<'_> {
             if inspection.is_due() && !Box::pin(inspection.passes(self, &state)).await? {
                 return Ok(());
             }
-            let entries = self.entries().await?;
-            self.compare(&mut comparer, &(&entries.changed | &entries.doubted), true)
-                .await?;
-            entries.delete(db).await?;
-            if entries.is_full() {
-                continue;
+            let has_all = (state.cursor.as_ref().zip(goal.as_ref()))
+                .is_some_and(|(cursor, goal)| has_reached(cursor, goal));
+            // A return first puts all changes back, so that no row is compared while it lags.
+            if has_all || goal.is_none() {
+                let entries = self.entries().await?;
+                self.compare(&mut comparer, &(&entries.changed | &entries.doubted), &state)
+                    .await?;
+                entries.delete(db).await?;
+                if entries.is_full() {
+                    continue;
+                }
             }
-            if state
-                .cursor
-                .as_ref()
-                .zip(goal.as_ref())
-                .is_some_and(|(cursor, goal)| has_reached(cursor, goal))
-            {
-                return self.hand_back(state).await;
+            if has_all {
+                return Box::pin(self.hand_back(state)).await;
             }
             if let Ok(Some(messages)) = tokio::time::timeout(POLL, feed.next()).await {
                 if heard.elapsed() > SILENCE_MAX {
@@ -162,9 +165,13 @@ impl Session<'_> {
         let withheld = self.withhold(&mut message.changes, &protected);
         let reasons = self.restrict_revived(&withheld, &protected).await?;
         self.add_erased(&mut message.changes, &withheld).await?;
-        let withheld: Vec<String> = withheld.iter().map(|change| self.user_of(change)).collect();
-        let written = message.changes.iter().map(|change| self.user_of(change));
-        let ids: Vec<String> = written.chain(withheld.clone()).collect();
+        let ids: Vec<String> = (message.changes.iter().chain(&withheld))
+            .map(|change| self.user_of(change))
+            .collect();
+        let withheld = withheld
+            .iter()
+            .filter(|change| !withheld::is_only_lockout(change));
+        let withheld: Vec<String> = withheld.map(|change| self.user_of(change)).collect();
         let marks = Marks::of(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
@@ -234,16 +241,21 @@ impl Session<'_> {
 
     /// The realm is closed, and the source has all its changes. Lifts the fence, or gives up.
     async fn hand_back(&self, mut state: State) -> Attempt<()> {
-        if let Err(trouble) = Open::read(self.db, &self.of.settings).await?.require_none() {
+        if let Err(trouble) = Open::read(self.db, &self.of.settings.accept)
+            .await?
+            .require_none()
+        {
             return state.give_up(self.db, told(&trouble)).await;
         }
         // Rows that have passed the triggers may be old, and would overwrite their accounts.
         if let Some(why) = self.voided(&state).await? {
             return state.give_up(self.db, why).await;
         }
-        // The accepted losses take effect now, and not at some later change of their users.
-        queue::add_problems(self.db, false).await?;
         state.note = None;
-        state.enter(self.db, Phase::Mirroring, None).await
+        state.enter(self.db, Phase::Mirroring, None).await?;
+        // The accepted losses take effect now, and not at some later change of their users. There
+        // may be millions, so this comes after the pause. If it fails, they stay problems.
+        queue::add_problems(self.db, false).await?;
+        self.warn_of_replaced_bans().await
     }
 }

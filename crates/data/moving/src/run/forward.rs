@@ -151,7 +151,7 @@ impl Forward<'_> {
         let Session { db, view, of, .. } = self.session;
         let entries = self.session.entries().await?;
         self.session
-            .compare(&mut self.comparer, &entries.doubted, false)
+            .compare(&mut self.comparer, &entries.doubted, state)
             .await?;
         let is_copied = self.page.as_ref().is_some_and(|page| page.last.is_none());
         let Page { mut users, last } = self.page.take().unwrap_or_default();
@@ -307,7 +307,7 @@ impl Forward<'_> {
             .obstacles(&state, &of.own_realm(&state).await?)
             .await?;
         obstacles.extend(
-            Open::read(db, &of.settings)
+            Open::read(db, &of.settings.accept)
                 .await?
                 .require_none()
                 .err()

@@ -1,0 +1,107 @@
+//! The problems that are not accepted. They stop the next step of a move.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Row};
+
+use super::advice::advice;
+use super::{Cause, DIFFERS, Facts, HELD, MAY_BE_NEWER, Problem, retry_collisions};
+use crate::{Attempt, POLL, refusal};
+
+/// How many problems a report lists. The table has all.
+const SHOWN_MAX: i64 = 50;
+
+/// How long a problem may take to end by itself, as the collision in a swap of addresses does.
+const TRANSIENT_MAX: Duration = Duration::from_secs(2);
+
+/// Open problems. Where a function takes `accept`, those paths are accepted for all users.
+pub(crate) struct Open {
+    pub(crate) count: u64,
+    pub(crate) first: Vec<Problem>,
+}
+
+impl Open {
+    pub(crate) async fn read(db: &Client, accept: &[String]) -> Attempt<Self> {
+        let condition = format!("NOT {}", Facts::of(db).await?.is_accepted());
+        Open::select(db, &condition, &[&accept]).await
+    }
+
+    /// The open problems that were first found no later than `time`.
+    async fn found_by(db: &Client, accept: &[String], time: SystemTime) -> Attempt<Self> {
+        let is_accepted = Facts::of(db).await?.is_accepted();
+        let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
+        Open::select(db, &condition, &[&accept, &time]).await
+    }
+
+    /// The open problem of one user.
+    pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> Attempt<Self> {
+        let condition = format!("NOT {} AND user_id = $2", Facts::of(db).await?.is_accepted());
+        Open::select(db, &condition, &[&accept, &id]).await
+    }
+
+    /// The open problems in which the account may be newer than the row.
+    pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
+        let is_merged = Facts::of(db).await?.has(Cause::Merged);
+        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD} OR {is_merged})");
+        Open::select(db, &condition, &[]).await
+    }
+
+    async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
+        let facts = Facts::of(db).await?;
+        let sql = format!(
+            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {HELD}
+                    THEN '; {MAY_BE_NEWER}' ELSE '' END,
+                    count(*) OVER (), coalesce({}, '{{}}'),
+                    (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state)
+             FROM holdfast_move.problems WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}",
+            facts.is_unread(),
+            facts.paths
+        );
+        let rows = db.query(&sql, values).await?;
+        let problem = |row: &Row| Problem {
+            advice: advice(row.get(1), &row.get::<_, Vec<String>>(4), row.get(5)),
+            ..Problem::new(row.get(0), row.get(1), row.get(2))
+        };
+        Ok(Open {
+            count: rows.first().map_or(0, |row| row.get::<_, i64>(3).unsigned_abs()),
+            first: rows.iter().map(problem).collect(),
+        })
+    }
+
+    /// The problems that are open now, and stay open after `run` has handled all queued changes.
+    /// `catch_up` waits for that.
+    pub(crate) async fn lasting(
+        db: &Client,
+        accept: &[String],
+        catch_up: impl AsyncFn() -> Attempt<()>,
+    ) -> Attempt<Self> {
+        catch_up().await?;
+        let now = db.query_one("SELECT now()", &[]).await?.get(0);
+        let end = Instant::now() + TRANSIENT_MAX;
+        let mut open = Open::found_by(db, accept, now).await?;
+        let mut is_last = false;
+        while open.count > 0 && !is_last {
+            is_last = Instant::now() >= end;
+            tokio::time::sleep(4 * POLL).await;
+            retry_collisions(db).await?;
+            catch_up().await?;
+            open = Open::found_by(db, accept, now).await?;
+        }
+        Ok(open)
+    }
+
+    pub(crate) fn require_none(&self) -> Attempt<()> {
+        let Some(first) = self.first.first() else {
+            return Ok(());
+        };
+        Err(refusal(
+            format!(
+                "open problems: {}, such as user {:?} ({}: {})",
+                self.count, first.user_id, first.kind, first.detail
+            ),
+            format!("{}; `holdfast move status` lists the problems", first.advice),
+        ))
+    }
+}

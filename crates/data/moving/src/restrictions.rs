@@ -1,0 +1,262 @@
+//! Compares an account's restrictions with those of a source that may have only one flag for them.
+//!
+//! A *lockout* is the restriction that Holdfast adds for a while after too many failed logins.
+//! Anyone can cause one, so it never counts as a difference, and must not set the source's flag.
+//! Every other restriction is a *ban*. For bans, what counts is how long the user cannot log in.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use holdfast_client::v1;
+use holdfast_formats::json::time_text;
+use prost_types::Timestamp;
+
+use crate::Attempt;
+use crate::importer::{Importer, Results};
+use crate::problems::{self, DIFFERS, Facts};
+use crate::queue;
+use crate::session::Session;
+use crate::view::{PAGE, User, Users};
+
+/// The code of a lockout.
+pub(crate) const LOCKOUT: &str = "login_failures";
+
+/// The field. As a path, it means that one side lacks a ban of the other.
+pub(crate) const FIELD: &str = "restrictions";
+/// The path for a row that bans its user for as long as the account does, but with other codes.
+pub(crate) const CODE: &str = "restrictions.code";
+/// The path for a row that bans its user for longer than the account does.
+pub(crate) const EXPIRE_TIME: &str = "restrictions.expire_time";
+
+/// Without an end, even this code is a ban.
+pub(crate) fn is_lockout(restriction: &v1::Restriction) -> bool {
+    restriction.code == LOCKOUT && restriction.expire_time.is_some()
+}
+
+/// Prepares an account for `put_back`, which usually bans the user if the state is `SUSPENDED`.
+/// The lockout stays in the list only if the source `stores_lockouts` with their ends.
+pub(crate) fn hide_lockout(account: &mut v1::Account, stores_lockouts: bool) {
+    if account.state() == v1::AccountState::Suspended && account.restrictions.iter().all(is_lockout) {
+        account.set_state(v1::AccountState::Active);
+    }
+    (account.restrictions).retain(|one| stores_lockouts || !is_lockout(one));
+}
+
+/// Accounts store times in milliseconds, and PostgreSQL in microseconds.
+fn millis(time: Timestamp) -> i64 {
+    time.seconds.saturating_mul(1_000) + i64::from(time.nanos / 1_000_000)
+}
+
+fn end_ms(restriction: &v1::Restriction) -> i64 {
+    restriction.expire_time.map_or(i64::MAX, millis)
+}
+
+/// The differing paths if both sides have bans with different codes. `None` if the codes are the
+/// same, because the cluster's comparison of each pair is then exact.
+fn differing_paths(
+    account: &[v1::Restriction],
+    row: &[v1::Restriction],
+    now_ms: i64,
+) -> Option<&'static [&'static str]> {
+    let codes_and_last_end = |all: &[v1::Restriction]| {
+        let bans = all.iter().filter(|one| !is_lockout(one) && end_ms(one) > now_ms);
+        let codes: BTreeSet<String> = bans.clone().map(|one| one.code.clone()).collect();
+        (codes, bans.map(end_ms).max())
+    };
+    let (account_codes, account_end) = codes_and_last_end(account);
+    let (row_codes, row_end) = codes_and_last_end(row);
+    match account_end {
+        _ if account_codes == row_codes => None,
+        _ if row_end < account_end => Some(&[FIELD]),
+        _ if row_end <= account.iter().map(end_ms).max() => Some(&[CODE]),
+        None => Some(&[FIELD]),
+        Some(_) => Some(&[CODE, EXPIRE_TIME]),
+    }
+}
+
+fn of_row(user: &User) -> &[v1::Restriction] {
+    match user {
+        User::Present(row) => (row.item.account.as_ref()).map_or(&[], |row| &row.restrictions),
+        _ => &[],
+    }
+}
+
+/// Gives a row the lockout of its account, so that a comparison finds no difference in it.
+fn copy_lockout(account: &v1::Account, user: &mut User) {
+    let User::Present(row) = user else { return };
+    let row = &mut row.item.account.get_or_insert_default().restrictions;
+    row.retain(|one| !is_lockout(one));
+    if let Some(lockout) = account.restrictions.iter().find(|one| is_lockout(one))
+        && row.iter().all(|one| one.code != LOCKOUT)
+    {
+        row.push(v1::Restriction {
+            code: LOCKOUT.to_owned(),
+            expire_time: lockout.expire_time,
+            ..v1::Restriction::default()
+        });
+    }
+}
+
+fn describe_bans(all: &[v1::Restriction]) -> String {
+    let describe = |ban: &v1::Restriction| {
+        let case = Some(&ban.case_reference).filter(|case| !case.is_empty());
+        let case = case.map(|case| format!(" for the case {case:?}"));
+        let end = ban.expire_time.map(|end| format!(" until {}", time_text(end)));
+        [Some(ban.code.clone()), case, end]
+            .into_iter()
+            .flatten()
+            .collect()
+    };
+    let bans: Vec<String> = all.iter().filter(|one| !is_lockout(one)).map(describe).collect();
+    match bans.is_empty() {
+        true => "none".to_owned(),
+        false => bans.join(", "),
+    }
+}
+
+impl Session<'_> {
+    /// Corrects the `results` in which restrictions differ, by the rules of this module.
+    pub(crate) async fn compare_restrictions(
+        &self,
+        comparer: &mut Importer<'_>,
+        users: &mut Users,
+        results: &mut Results,
+    ) -> Attempt<()> {
+        let differs = |result: &v1::ImportItemResult| {
+            problems::kind_of(result) == DIFFERS && problems::fields(result).contains(&FIELD.to_owned())
+        };
+        let ids = results
+            .iter()
+            .filter(|(id, result)| differs(result) && matches!(users[*id], User::Present(_)));
+        let accounts = self
+            .accounts(&Vec::from_iter(ids.map(|(id, _)| id.clone())))
+            .await?;
+        for (id, user) in users.iter_mut() {
+            if let Some(account) = accounts.get(id) {
+                copy_lockout(account, user);
+                results.remove(id);
+            }
+        }
+        // The first result is not enough, because a difference hides a collision.
+        let again = users.iter().filter(|(id, _)| accounts.contains_key(*id));
+        let now_ms = millis(SystemTime::now().into());
+        for (id, mut result) in comparer.send(again).await? {
+            if differs(&result)
+                && let Some(own) = differing_paths(&accounts[&id].restrictions, of_row(&users[&id]), now_ms)
+            {
+                let mut paths = problems::paths(&result);
+                paths.retain(|path| problems::field_of(path) != FIELD);
+                paths.extend(own.iter().copied().map(str::to_owned));
+                problems::set_paths(&mut result, paths);
+            }
+            results.insert(id, result);
+        }
+        Ok(())
+    }
+
+    /// The users whose stored problems have one of these paths.
+    async fn differing_in(&self, wanted: &[&str]) -> Attempt<Vec<String>> {
+        let sql = format!(
+            "SELECT user_id FROM holdfast_move.problems WHERE kind = '{DIFFERS}' AND {} && $1::text[]",
+            Facts::of(self.db).await?.paths
+        );
+        let rows = self.db.query(&sql, &[&wanted]).await?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
+
+    /// Queues the users whose bans differ. Earlier releases have judged them by other rules.
+    pub(crate) async fn queue_differing_bans(&self) -> Attempt<()> {
+        queue::add(self.db, &self.differing_in(&[FIELD, EXPIRE_TIME]).await?, true).await
+    }
+
+    /// Reports each account whose bans a return replaces. Their terms are stored nowhere else.
+    pub(crate) async fn warn_of_replaced_bans(&self) -> Attempt<()> {
+        let ids = self.differing_in(&[FIELD, CODE, EXPIRE_TIME]).await?;
+        for page in ids.chunks(PAGE as usize) {
+            let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
+            for (id, account) in self.accounts(page).await? {
+                (self.of.notify)(&format!(
+                    "warning: the return replaces the restrictions of the user {id:?} ({}) with those of the row ({})",
+                    describe_bans(&account.restrictions),
+                    describe_bans(users.get(&id).map_or(&[], of_row))
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads `code` and `code=SECONDS`, with spaces between them.
+    fn restrictions(text: &str) -> Vec<v1::Restriction> {
+        let restriction = |word: &str| {
+            let (code, end) = word.split_once('=').unwrap_or((word, ""));
+            v1::Restriction {
+                code: code.to_owned(),
+                expire_time: end.parse().ok().map(|seconds| Timestamp { seconds, nanos: 0 }),
+                ..v1::Restriction::default()
+            }
+        };
+        text.split_whitespace().map(restriction).collect()
+    }
+
+    #[test]
+    fn only_the_code_differs_if_the_user_is_banned_for_equally_long() {
+        for (account, row, expected) in [
+            ("fraud", "banned", Some(&[CODE][..])),
+            ("banned fraud spam=50", "banned", Some(&[CODE])),
+            ("fraud=50 login_failures=20", "banned=50", Some(&[CODE])),
+            ("fraud=50", "banned", Some(&[CODE, EXPIRE_TIME])),
+            ("fraud", "banned=50", Some(&[FIELD])),
+            ("fraud spam=50", "spam=50", Some(&[FIELD])),
+            ("fraud login_failures=20", "login_failures=20", Some(&[FIELD])),
+            ("login_failures=20", "banned", Some(&[FIELD])),
+            ("login_failures", "", Some(&[FIELD])),
+            ("expired=5", "banned", Some(&[FIELD])),
+            ("banned=50 login_failures=20", "banned", None),
+        ] {
+            let found = differing_paths(&restrictions(account), &restrictions(row), 10_000);
+            assert_eq!(found, expected, "{account} / {row}");
+        }
+    }
+
+    #[test]
+    fn a_lockout_suspends_no_row() {
+        use v1::AccountState::{Active, PendingDeletion, Suspended};
+        for (before, stores_lockouts, after) in [
+            ((Suspended, "login_failures=20"), false, (Active, "")),
+            (
+                (Suspended, "login_failures=20"),
+                true,
+                (Active, "login_failures=20"),
+            ),
+            (
+                (Suspended, "fraud login_failures=20"),
+                false,
+                (Suspended, "fraud"),
+            ),
+            (
+                (Suspended, "login_failures"),
+                false,
+                (Suspended, "login_failures"),
+            ),
+            (
+                (PendingDeletion, "login_failures=20"),
+                false,
+                (PendingDeletion, ""),
+            ),
+        ] {
+            let account = |(state, all): (v1::AccountState, &str)| v1::Account {
+                state: state.into(),
+                restrictions: restrictions(all),
+                ..v1::Account::default()
+            };
+            let mut found = account(before);
+            hide_lockout(&mut found, stores_lockouts);
+            assert_eq!(found, account(after));
+        }
+    }
+}

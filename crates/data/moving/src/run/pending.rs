@@ -1,0 +1,133 @@
+//! Keeps replication lag from looking like a problem.
+//!
+//! After the switch, a row is compared with the account as it is now. A user who keeps changing is
+//! always ahead of the row. So a field does not count while it has a *pending* change: one that
+//! `put_back` has not received yet. Putting that change back queues the user again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_client::v1;
+use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Merged, Purged, Undeleted};
+use holdfast_formats::json;
+use holdfast_sinks::Error;
+use prost_types::Timestamp;
+
+use crate::Attempt;
+use crate::importer::Results;
+use crate::problems::{self, DIFFERS, Facts};
+use crate::session::Session;
+use crate::view::Users;
+
+/// How many histories of accounts are read at once.
+const READS_MAX: usize = 16;
+
+/// The pending changes of one account.
+#[derive(Default)]
+struct Pending {
+    fields: BTreeSet<String>,
+    /// Whether one creates, deletes or merges the account, which can affect every field.
+    has_lifecycle: bool,
+}
+
+impl Pending {
+    fn affects(&self, path: &str) -> bool {
+        self.has_lifecycle || self.fields.contains(problems::field_of(path))
+    }
+}
+
+impl Session<'_> {
+    /// Removes from `results` the differences that changes after `complete_time` may explain, and
+    /// returns those users. One whose stored problem must stay as it is also leaves `users`.
+    pub(super) async fn ignore_pending(
+        &self,
+        users: &mut Users,
+        results: &mut Results,
+        complete_time: &str,
+    ) -> Attempt<BTreeSet<String>> {
+        let complete_time = json::time(complete_time).map_err(Error::invalid)?;
+        let mut differing: BTreeMap<String, Vec<String>> = (results.iter())
+            .filter(|(_, result)| problems::kind_of(result) == DIFFERS)
+            .map(|(id, result)| (id.clone(), problems::paths(result)))
+            .collect();
+        if differing.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let kept = self.problems_to_keep(&Vec::from_iter(differing.keys())).await?;
+        // Millions of users may have a difference that the settings accept.
+        let accept = &self.of.settings.accept;
+        differing
+            .retain(|id, paths| kept.contains_key(id) || paths.iter().any(|path| !accept.contains(path)));
+        let histories = stream::iter(differing.keys()).map(|id| Box::pin(self.pending(id, complete_time)));
+        let all: Vec<Pending> = histories.buffered(READS_MAX).try_collect().await?;
+        let mut lagging = BTreeSet::new();
+        for ((id, mut paths), pending) in differing.into_iter().zip(all) {
+            if !paths.iter().any(|path| pending.affects(path)) {
+                continue;
+            }
+            paths.retain(|path| !pending.affects(path));
+            let Some(mut result) = results.remove(&id) else {
+                continue;
+            };
+            match kept.get(&id) {
+                Some((is_unread, known)) if *is_unread || paths.iter().all(|path| known.contains(path)) => {
+                    users.remove(&id);
+                }
+                _ if paths.is_empty() => {}
+                _ => {
+                    problems::set_paths(&mut result, paths);
+                    results.insert(id.clone(), result);
+                }
+            }
+            lagging.insert(id);
+        }
+        Ok(lagging)
+    }
+
+    /// The problems of these users that a partial comparison must not replace, because they are
+    /// accepted or their rows were never copied. Returns whether the latter holds, and the paths.
+    async fn problems_to_keep(&self, ids: &[&String]) -> Attempt<BTreeMap<String, (bool, Vec<String>)>> {
+        let facts = Facts::of(self.db).await?;
+        let (is_unread, paths) = (facts.is_unread(), facts.paths);
+        let sql = format!(
+            "SELECT user_id, {is_unread}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
+             WHERE user_id = ANY ($1) AND (accepted OR {is_unread})"
+        );
+        let rows = self.db.query(&sql, &[&ids]).await?;
+        Ok(rows
+            .iter()
+            .map(|row| (row.get(0), (row.get(1), row.get(2))))
+            .collect())
+    }
+
+    async fn pending(&self, id: &str, complete_time: Timestamp) -> Attempt<Pending> {
+        let of = self.of;
+        let mut request = v1::ListAccountChangesRequest {
+            name: format!("{}/accounts/{id}", of.realm),
+            ..Default::default()
+        };
+        let is_later = |at: Timestamp| (at.seconds, at.nanos) > (complete_time.seconds, complete_time.nanos);
+        let mut pending = Pending::default();
+        loop {
+            let page = match of.client.list_account_changes(request.clone(), &of.call).await {
+                Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => return Ok(pending),
+                page => page?,
+            };
+            // The newest change comes first.
+            for change in page.changes {
+                if !change.change_time.is_some_and(is_later) {
+                    return Ok(pending);
+                }
+                pending.has_lifecycle |= matches!(
+                    change.kind(),
+                    Created | DeletionRequested | Undeleted | Purged | Merged | MergeUndone
+                );
+                pending.fields.extend(change.fields);
+            }
+            if page.next_page_token.is_empty() {
+                return Ok(pending);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+}
