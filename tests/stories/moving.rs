@@ -122,7 +122,7 @@ async fn no_acknowledged_write_is_lost_in_either_direction() {
     assert!(!site.source_takes_writes());
     site.until("SELECT phase = 'switched' FROM holdfast_move.state")
         .await;
-    site.expect("back", 4, "lost its place").await;
+    site.expect("back", 4, "lost its position").await;
     site.expect("verify --repair", 0, "").await;
     site.expect("back", 0, "").await;
     writers.go_on().await;

@@ -61,7 +61,7 @@ async fn what_a_migration_breaks_is_mended_or_named() {
     };
     site.open_shop("pause_seconds_max = 120");
     site.sql("DELETE FROM users WHERE id > 20; REVOKE ALL ON FUNCTION pg_current_wal_lsn FROM PUBLIC");
-    site.expect("check", 7, "the server's place in its log").await;
+    site.expect("check", 7, "the server's WAL position").await;
     site.sql("GRANT ALL ON FUNCTION pg_current_wal_lsn TO PUBLIC");
     site.set_up().await;
 

@@ -99,7 +99,7 @@ async fn a_standby_that_missed_a_switch_and_the_return_lifts_no_ban() {
         .await;
     assert!(!site.source_takes_writes());
     site.expect("status", 0, "neither side takes writes").await;
-    site.expect("back", 4, "lost its place").await;
+    site.expect("back", 4, "lost its position").await;
     site.expect("verify --repair", 0, "").await;
     site.expect("back", 0, "").await;
     assert_eq!(site.sql("SELECT banned FROM users WHERE id = 3"), "t");

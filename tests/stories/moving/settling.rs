@@ -67,8 +67,8 @@ async fn settling_takes_one_side_and_keeps_the_bans_and_withdrawals_of_both() {
     site.expect("switch --accept 4,5", 0, "").await;
     site.expect("settle 1 --keep row", 4, "is not protected").await;
     site.expect("settle 2 --keep row", 4, "marked as deleted").await;
-    site.expect("settle 4 --keep account", 4, "mend the row").await;
-    site.expect("settle 5 --keep account", 4, "mend the row").await;
+    site.expect("settle 4 --keep account", 4, "fix the row").await;
+    site.expect("settle 5 --keep account", 4, "fix the row").await;
     site.sql(&format!(
         "{PASSES_FENCE} UPDATE users SET plan = 'free', email = ltrim(email, '@')"
     ));

@@ -158,7 +158,7 @@ async fn a_node_that_starts_from_a_copy_of_its_disk_is_noticed() {
         running = site.spawn("run");
         site.until("SELECT feed_cursor IS NULL AND verified_with IS NULL FROM holdfast_move.state")
             .await;
-        site.expect("back", 4, "lost its place").await;
+        site.expect("back", 4, "lost its position").await;
         site.expect("verify --repair", 0, "").await;
         assert_eq!(
             site.sql(&format!("SELECT banned FROM users WHERE id = {user}")),

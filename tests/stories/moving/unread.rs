@@ -49,7 +49,8 @@ async fn only_a_purge_changes_a_row_that_its_account_never_got() {
     }
     site.until("SELECT count(*) <= 4 FROM users").await;
     site.holdfast("account undelete 3", 0, "").await;
-    site.expect("verify --repair", 7, "repeat them in the row").await;
+    site.expect("verify --repair", 7, "re-apply them to the row")
+        .await;
     site.expect("back", 4, "open problems: 3").await;
     assert_eq!(rows(), before);
 
@@ -58,7 +59,7 @@ async fn only_a_purge_changes_a_row_that_its_account_never_got() {
     site.until("SELECT count(*) = 2 FROM holdfast_move.problems")
         .await;
     site.holdfast("account update 2 --display-name Two", 0, "").await;
-    site.expect("back --accept 3,5", 0, "repeat them in the row")
+    site.expect("back --accept 3,5", 0, "re-apply them to the row")
         .await;
     assert_eq!(site.sql("SELECT name FROM users WHERE id = 2"), "Two");
     assert_eq!(

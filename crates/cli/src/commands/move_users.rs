@@ -1,4 +1,4 @@
-//! `holdfast move`: moves accounts in from a live PostgreSQL, and out again. The work is in the
+//! `holdfast move`: migrates accounts from a live PostgreSQL, with a way back. The work is in the
 //! crate `holdfast-moving`.
 
 mod show;
@@ -15,7 +15,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::signals::Signals;
 use crate::terminal::{output, progress};
 
-/// Move accounts in from a live PostgreSQL, and out again.
+/// Migrate accounts from a live PostgreSQL, with a way back.
 #[derive(Debug, Args)]
 pub(crate) struct MoveUsers {
     /// The file that names the source, its view and its tables.
@@ -27,73 +27,73 @@ pub(crate) struct MoveUsers {
 
 #[derive(Debug, Subcommand)]
 enum Step {
-    /// Say what a move would find, and write the mapping file if there is none. Changes neither
-    /// side.
+    /// Report the problems that a move would have, and write the mapping file if it is missing.
+    /// Changes neither side.
     Check,
     /// Print the SQL that creates the queue, the triggers and the fence.
     Setup,
-    /// Make a new cluster's first node from the view, as `holdfast load` does from a file. That is
-    /// much faster than the copy of `run`. Use it after the SQL of `setup`.
+    /// Bootstrap a new cluster from the view, as `holdfast load` does from a file. This is much
+    /// faster than `run`'s copy. Run the SQL of `setup` first.
     Load {
         #[command(flatten)]
         node: NewNode,
-        /// The realm once more. It allows the move to give up the cluster that it has had so far.
+        /// The realm's ID, to confirm that the move abandons its previous cluster.
         #[arg(long, value_name = "REALM")]
         confirm: Option<String>,
     },
-    /// Copy all users, and keep both sides equal. It must run for verify, switch and back.
+    /// Copy all users, and then replicate changes. verify, switch and back need it running.
     Run {
-        /// The realm once more. It allows the move to overwrite a realm that has had accounts,
-        /// or to go on with a restored cluster.
+        /// The realm's ID, to confirm overwriting a realm that has had accounts, or continuing with
+        /// a restored cluster.
         #[arg(long, value_name = "REALM")]
         confirm: Option<String>,
     },
     /// Show progress, lag and problems.
     Status {
-        /// Print the numbers in the text format of Prometheus.
+        /// Print metrics in the Prometheus text format.
         #[arg(long)]
         metrics: bool,
     },
     /// Wait for the copy, and compare all users on both sides.
     Verify {
-        /// Overwrite differences with the side that takes the writes.
+        /// Where the sides differ, overwrite the read-only side.
         #[arg(long)]
         repair: bool,
     },
-    /// Make Holdfast take the writes. The source then follows.
+    /// Cut over: make Holdfast writable, and replicate to the source.
     Switch {
-        /// Go on despite the present problems of these users.
+        /// Proceed despite the current problems of these users.
         #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         accept: Vec<String>,
     },
-    /// Make the source take the writes again. Holdfast then follows.
+    /// Roll back: make the source writable, and replicate to Holdfast.
     Back {
-        /// Go on although these users lose what the source could not store.
+        /// Proceed although these users lose what the source could not store.
         #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         accept: Vec<String>,
-        /// Close the realm and return at once. The source does not get Holdfast's last changes.
+        /// Make the realm read-only and return at once, without Holdfast's last changes.
         #[arg(long, conflicts_with = "accept")]
         force: bool,
-        /// Return without closing the realm, because all nodes of this cluster are stopped for
-        /// good. If they started again, they would take writes.
+        /// Return without reaching this cluster, because all its nodes are stopped permanently. If
+        /// restarted, they would accept writes.
         #[arg(long, value_name = "ID", requires = "force")]
         lost_cluster: Option<String>,
     },
-    /// After the switch, make a protected row and its account equal. The bans, withdrawals and
-    /// newest credentials of both stay.
+    /// After the switch, reconcile a protected row with its account. The bans, consent withdrawals
+    /// and newest credentials of both stay.
     Settle {
         /// The user's ID in the source.
         id: String,
-        /// The side whose profile and identifiers both are to have.
+        /// The side whose profile and identifiers win.
         #[arg(long, value_name = "SIDE")]
         keep: Keep,
     },
     /// End the move after a switch. Only the fence stays in the source, and there is no way back.
     Finish {
-        /// Stay with the source instead. The fence is removed, and the realm takes no writes.
+        /// Stay with the source instead. The fence is removed, and the realm stays read-only.
         #[arg(long)]
         abandon: bool,
-        /// Go on although the rows of these users differ from their accounts.
+        /// Proceed although the rows of these users differ from their accounts.
         #[arg(long, value_name = "ID,…", value_delimiter = ',')]
         accept: Vec<String>,
     },
@@ -204,7 +204,7 @@ fn clean(is_clean: bool) -> Result<(), Failure> {
         true => Ok(()),
         false => Err(Failure::new(
             Exit::PartlyRejected,
-            "there are problems to mend or to accept",
+            "there are problems to fix or to accept",
         )),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use holdfast_sinks::Error;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::unqueued::{TIMELINE, foundations, unlisted, unreported};
+pub(crate) use self::unqueued::{TIMELINE, fingerprints, unlisted_tables, volatility_warnings};
 use crate::Attempt;
 use crate::settings::Settings;
 
@@ -58,8 +58,14 @@ pub(crate) async fn listed(db: &Client, settings: &Settings) -> Attempt<Vec<Tabl
     Ok(tables)
 }
 
-/// Runs a query about [`RELATIONS`]. `with_constant` includes the tables that have no triggers.
-async fn ask(db: &Client, settings: &Settings, with_constant: bool, query: &str) -> Attempt<Vec<Row>> {
+/// Runs a query that uses the CTEs of [`RELATIONS`]. `with_constant` includes the listed tables
+/// that have no triggers.
+async fn query_relations(
+    db: &Client,
+    settings: &Settings,
+    with_constant: bool,
+    query: &str,
+) -> Attempt<Vec<Row>> {
     let tables = settings
         .tables
         .iter()
@@ -75,24 +81,28 @@ fn texts(rows: &[Row]) -> Vec<String> {
 }
 
 /// One sentence for each table whose triggers are missing or disabled.
-pub(crate) async fn unwatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn missing_triggers(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query =
         "SELECT format('a trigger of %s is missing or disabled; run the SQL of `holdfast move setup` again',
                                id::regclass)
                  FROM watched WHERE 3 <> (
                      SELECT count(*) FROM pg_trigger WHERE tgrelid = id AND (tgname = 'holdfast_fence'
                          OR tgname IN ('holdfast_queue', 'holdfast_truncate') AND tgenabled = 'A'))";
-    Ok(texts(&ask(db, settings, false, query).await?))
+    Ok(texts(&query_relations(db, settings, false, query).await?))
 }
 
-/// The tables whose fence is not as wanted. One without the trigger has no fence.
-pub(crate) async fn fenced_otherwise(db: &Client, settings: &Settings, is_up: bool) -> Attempt<Vec<String>> {
+/// The tables whose fence does not match `is_up`. A missing trigger counts as a disabled fence.
+pub(crate) async fn tables_with_wrong_fence(
+    db: &Client,
+    settings: &Settings,
+    is_up: bool,
+) -> Attempt<Vec<String>> {
     let query = format!(
         "SELECT id::regclass::text FROM watched LEFT JOIN pg_trigger ON tgrelid = id AND tgname = 'holdfast_fence'
          WHERE coalesce(tgenabled, 'D') <> '{}' ORDER BY 1",
         if is_up { 'A' } else { 'D' }
     );
-    Ok(texts(&ask(db, settings, false, &query).await?))
+    Ok(texts(&query_relations(db, settings, false, &query).await?))
 }
 
 /// One sentence for each table whose trigger reads a column that is gone.
@@ -114,12 +124,12 @@ pub(crate) async fn oldest_writer(db: &Client, settings: &Settings) -> Attempt<S
         WHERE relation IN (TABLE watched) AND database = datid AND datname = current_database() AND granted
         AND mode NOT IN ('AccessShareLock', 'ShareUpdateExclusiveLock') AND pid <> pg_backend_pid()
         ORDER BY age(backend_xid) DESC NULLS LAST, xact_start LIMIT 1";
-    let oldest = texts(&ask(db, settings, false, query).await?).pop();
+    let oldest = texts(&query_relations(db, settings, false, query).await?).pop();
     Ok(oldest.unwrap_or_else(|| "it has ended since".to_owned()))
 }
 
 /// One sentence for each table whose trigger was made for another column.
-pub(crate) async fn miswatched(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn triggers_on_wrong_column(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let (tables, columns): (Vec<&String>, Vec<&String>) = settings.tables.iter().unzip();
     let query = "
         SELECT format('the trigger of %s reads another column than %I', tgrelid::regclass, col)
@@ -143,9 +153,10 @@ pub(crate) async fn virtual_columns(db: &Client, settings: &Settings) -> Attempt
     Ok(texts(&db.query(query, &[&tables, &columns]).await?))
 }
 
-/// A column of a table, with quoted names. That of a partition counts as its listed table's.
+/// A column of a table, with quoted names. A partition's column counts as that of its listed
+/// parent.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Named {
+pub(crate) struct TableColumn {
     pub(crate) table: String,
     pub(crate) name: String,
     /// Whether the settings name it as the user's ID.
@@ -154,7 +165,8 @@ pub(crate) struct Named {
     pub(crate) kind: String,
 }
 
-/// What shows which columns have the same values. A column is its table's OID and its number.
+/// The catalog data that shows which columns hold the same values. A column is identified by its
+/// table's OID and its number.
 pub(crate) struct Schema {
     pub(crate) view: u32,
     /// The stored queries of the view and of those that it reads.
@@ -165,8 +177,8 @@ pub(crate) struct Schema {
     pub(crate) has_text_id: bool,
     /// The collations in which different texts are equal, except that of the view's ID.
     pub(crate) loose_collations: Vec<u32>,
-    /// Those of all tables that are read or listed.
-    pub(crate) columns: BTreeMap<(u32, u32), Named>,
+    /// The columns of all tables that are read or listed.
+    pub(crate) columns: BTreeMap<(u32, u32), TableColumn>,
     pub(crate) foreign_keys: Vec<((u32, u32), (u32, u32))>,
 }
 
@@ -196,7 +208,7 @@ pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> 
     let equalities = db.query(&query, &[]).await?;
     let query = "SELECT ev_class, ev_action::text FROM read JOIN pg_rewrite ON ev_class = read.oid
                  WHERE relkind = 'v' AND ev_type = '1'";
-    let queries = ask(db, settings, false, query).await?;
+    let queries = query_relations(db, settings, false, query).await?;
     let query = format!(
         "{RELATIONS}, listed (id, root, col, depth) AS (
              SELECT to_regclass(tab)::oid, to_regclass(tab)::oid, col, 0 FROM unnest($2::text[], $3::text[]) s (tab, col)
@@ -216,7 +228,7 @@ pub(crate) async fn schema(db: &Client, settings: &Settings, id_number: u32) -> 
     let tables: Vec<u32> = columns.iter().map(|row| row.get(0)).collect();
     let keys = db.query(query, &[&tables]).await?;
     let column = |row: &Row, at: usize| (row.get(at), row.get(at + 1));
-    let named = |row: &Row| Named {
+    let named = |row: &Row| TableColumn {
         table: row.get(2),
         name: row.get(3),
         is_listed: row.get(4),
@@ -240,7 +252,7 @@ pub(crate) async fn foreign_keys(db: &Client, settings: &Settings) -> Attempt<Ve
                                         conrelid::regclass, confrelid::regclass)
                  FROM pg_constraint
                  WHERE conparentid = 0 AND confrelid IN (TABLE watched) AND conrelid NOT IN (TABLE watched)";
-    Ok(texts(&ask(db, settings, false, query).await?))
+    Ok(texts(&query_relations(db, settings, false, query).await?))
 }
 
 /// One sentence for each listed table with columns that the view does not read.
@@ -254,11 +266,11 @@ pub(crate) async fn unread_columns(db: &Client, settings: &Settings) -> Attempt<
             JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
             WHERE refclassid = 'pg_class'::regclass AND refobjid = attrelid AND refobjsubid = attnum)
         GROUP BY attrelid ORDER BY 1";
-    Ok(texts(&ask(db, settings, false, query).await?))
+    Ok(texts(&query_relations(db, settings, false, query).await?))
 }
 
 /// Sentences about standbys that are disconnected, or whose progress this user may not see.
-pub(crate) async fn unseen_standbys(db: &Client) -> Attempt<Vec<String>> {
+pub(crate) async fn unknown_standbys(db: &Client) -> Attempt<Vec<String>> {
     let query =
         "SELECT DISTINCT format('the progress of the standbys is hidden; GRANT pg_read_all_stats TO %I',
                                         session_user)
@@ -269,8 +281,8 @@ pub(crate) async fn unseen_standbys(db: &Client) -> Attempt<Vec<String>> {
     Ok(texts(&db.query(query, &[]).await?))
 }
 
-/// Whether all connected standbys have stored the log up to this position.
-pub(crate) async fn standbys_have(db: &Client, position: &str) -> Attempt<bool> {
+/// Whether all connected physical standbys have flushed the WAL up to this position.
+pub(crate) async fn standbys_have_flushed(db: &Client, position: &str) -> Attempt<bool> {
     let query = "SELECT NOT EXISTS (
                      SELECT FROM pg_stat_replication WHERE replay_lsn IS NOT NULL AND flush_lsn < $1::text::pg_lsn
                      AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical'))";

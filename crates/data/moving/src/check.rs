@@ -1,4 +1,5 @@
-//! `check`: reads the whole view, and says what a move would find. It changes neither side.
+//! `holdfast move check`: reads the whole view, and predicts the problems of a move. It changes
+//! neither side.
 
 mod collisions;
 
@@ -17,11 +18,13 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use self::collisions::Collisions;
-use crate::ids::Verdict;
+use crate::ids::IdCheck;
 use crate::put_back::PutBack;
 use crate::session::Session;
 use crate::view::{self, Columns, User, View};
-use crate::{Attempt, Move, Progress, catalog, encoding, once, problems, realm, timeline, told};
+use crate::{
+    Attempt, Move, Progress, catalog, encoding, message_with_hint, problems, realm, timeline, without_retry,
+};
 
 /// Estimates for a realistic account. `docs/performance.md` has measurements.
 const ACCOUNT_BYTES: u64 = 704;
@@ -29,14 +32,14 @@ const USERS_PER_SECOND: u32 = 3_500;
 
 const LONG_COPY_SECONDS: u64 = 3_600;
 
-/// Further kinds of findings are counted together.
+/// Findings beyond this many kinds are counted together.
 const KINDS_MAX: usize = 200;
 const EXAMPLES_MAX: usize = 5;
 
 /// What a move would find.
 #[derive(Debug, Default, Serialize)]
 pub struct Checked {
-    /// The mapping file, if this check has written it. A person should read it.
+    /// The mapping file, if this check has written it. An operator should review it.
     pub new_mapping: Option<PathBuf>,
     /// The users in the view.
     pub users: u64,
@@ -75,7 +78,7 @@ impl Finding {
 impl Move {
     /// Checks the settings, the rights and all users. Writes the mapping file if there is none.
     pub async fn check(&self, progress: Progress<'_>) -> Result<Checked, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let (db, settings) = (self.connect().await?, &self.settings);
             let mut checked = Checked {
                 warnings: self.warnings(&db).await?,
@@ -86,25 +89,28 @@ impl Move {
                 checked.new_mapping = Some(settings.mapping.clone());
             }
             let session = self.unchecked_session(&db).await?;
-            let mut ids = Verdict::of(&db, settings, session.view.id_at).await?;
-            checked.warnings.append(&mut ids.doubts);
-            checked.obstacles = catalog::unlisted(&db, settings).await?;
+            let mut ids = IdCheck::of(&db, settings, session.view.id_at).await?;
+            checked.warnings.append(&mut ids.warnings);
+            checked.obstacles = catalog::unlisted_tables(&db, settings).await?;
             checked
                 .obstacles
-                .extend(catalog::miswatched(&db, settings).await?);
-            checked.obstacles.extend(catalog::unseen_standbys(&db).await?);
+                .extend(catalog::triggers_on_wrong_column(&db, settings).await?);
+            checked.obstacles.extend(catalog::unknown_standbys(&db).await?);
             checked.obstacles.extend(catalog::broken_triggers(&db).await?);
             let needs = [
                 timeline::require_functions(&db).await,
                 ids.require_no_fault(),
-                realm::require_grace(&self.get_realm().await?),
+                realm::require_deletion_grace(&self.get_realm().await?),
                 session.require_ids().await,
                 PutBack::prepare(&db, settings).await.map(drop),
                 self.end_of_feed().await.map(drop),
             ];
-            checked
-                .obstacles
-                .extend(needs.iter().filter_map(|need| need.as_ref().err()).map(told));
+            checked.obstacles.extend(
+                needs
+                    .iter()
+                    .filter_map(|need| need.as_ref().err())
+                    .map(message_with_hint),
+            );
             let began = Instant::now();
             Box::pin(session.check_users(&mut checked, progress)).await?;
             let measured_seconds = began.elapsed().as_secs();
@@ -129,7 +135,7 @@ impl Move {
         .await
     }
 
-    /// What the source's catalog warns of.
+    /// The warnings that follow from PostgreSQL's system catalog.
     async fn warnings(&self, db: &Client) -> Attempt<Vec<String>> {
         let tables = catalog::listed(db, &self.settings).await?.into_iter();
         let mut all: Vec<String> = tables
@@ -143,8 +149,8 @@ impl Move {
             .collect();
         all.extend(catalog::foreign_keys(db, &self.settings).await?);
         all.extend(catalog::unread_columns(db, &self.settings).await?);
-        all.extend(catalog::unreported(db, &self.settings).await?);
-        all.extend(encoding::narrow(db).await?.map(|name| {
+        all.extend(catalog::volatility_warnings(db, &self.settings).await?);
+        all.extend(encoding::limited_encoding(db).await?.map(|name| {
             format!(
                 "the database's encoding is {name}, so put_back gets `?` for the characters that it lacks"
             )
@@ -157,16 +163,16 @@ impl Move {
         let columns = Columns::read(db, &self.settings).await?;
         let rules = self.get_realm().await?.config.unwrap_or_default();
         let guess =
-            providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::of_mapping)?;
+            providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::mapping_error)?;
         let mut census = guess.census();
         let rows = match View::new(&columns, Mapping::default(), &self.settings, &rules) {
             Ok(view) => view.page_rows(db, None).await?.0.read,
-            // A person has to name the ID.
+            // No column looks like the ID, so the operator must name it in the mapping.
             Err(_) => {
                 let first = db
                     .query(&format!("{} LIMIT {}", columns.select(), view::PAGE), &[])
                     .await;
-                first.map_err(crate::without_values)?
+                first.map_err(crate::redacted)?
             }
         };
         for row in &rows {
@@ -185,7 +191,7 @@ impl Move {
 }
 
 impl Session<'_> {
-    /// The cluster itself judges each user, in a comparison.
+    /// Lets the cluster validate each user, through an import that only compares.
     async fn check_users(&self, checked: &mut Checked, progress: Progress<'_>) -> Attempt<()> {
         let Session { db, view, .. } = self;
         let on_disk = |error| Error::io("a temporary file", &error).hint("TMPDIR names another directory");
@@ -195,7 +201,7 @@ impl Session<'_> {
         let mut pages = self.compared_pages();
         while let Some((page, mut results)) = pages.try_next().await? {
             results.retain(|_, result| problems::kind_of(result) == problems::UNREADABLE);
-            for problem in problems::of(&page, &results) {
+            for problem in problems::from_results(&page, &results) {
                 let mut what = format!("{}: {}", problem.kind, problem.detail);
                 if checked.findings.len() >= KINDS_MAX && !checked.findings.contains_key(&what) {
                     what = format!("{}: for other reasons", problem.kind);
@@ -236,7 +242,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Reads both users of each pair at once. An identifier may have changed hands between pages.
+    /// Rereads both users of each pair in one query. An identifier may have moved between two
+    /// pages.
     async fn confirm_collisions(&self, pairs: &[String], checked: &mut Checked) -> Attempt<()> {
         let ids = pairs.iter().flat_map(|pair| pair.split(' ')).map(str::to_owned);
         let users = self.view.users(self.db, &ids.collect()).await?;
@@ -261,7 +268,7 @@ fn credentials(user: &Converted) -> impl Iterator<Item = &Value> {
     all.filter_map(|credential| credential.value.as_ref())
 }
 
-/// What no other user may have.
+/// The identifiers and passkeys of a user, which must be unique in the realm.
 fn claims(user: &Converted) -> BTreeSet<Vec<u8>> {
     let passkeys = credentials(user).filter_map(|value| match value {
         Value::Passkey(passkey) => Some(passkey_claim(&passkey.raw_id).claim_bytes()),

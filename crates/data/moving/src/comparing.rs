@@ -19,10 +19,13 @@ const STREAMS_MAX: usize = 8;
 impl Session<'_> {
     /// The pages of the view with their results, in order.
     ///
-    /// Between two pages, the caller must not wait for this connection. Its answer would stand
-    /// behind the rows of a later page, which are read only while the stream is polled.
+    /// Between two pages, the caller must not query this connection. That would deadlock: the
+    /// response would wait behind the rows of a later page, which are read only while the stream is
+    /// polled.
     pub(crate) fn compared_pages(&self) -> impl Stream<Item = Attempt<(Users, Results)>> + Unpin {
-        let Session { db, view, of, .. } = self;
+        let Session {
+            db, view, migration, ..
+        } = self;
         let pages = stream::try_unfold(Some(None::<String>), move |after| async move {
             let Some(after) = after else {
                 return Attempt::Ok(None);
@@ -35,7 +38,10 @@ impl Session<'_> {
             let idle = idle.clone();
             Box::pin(async move {
                 let users = view.converted(rows).await?;
-                let mut comparer = idle.borrow_mut().pop().unwrap_or_else(|| Importer::new(of, None));
+                let mut comparer = idle
+                    .borrow_mut()
+                    .pop()
+                    .unwrap_or_else(|| Importer::new(migration, None));
                 let results = comparer.send(&users).await?;
                 idle.borrow_mut().push(comparer);
                 Ok((users, results))

@@ -10,19 +10,19 @@ use tokio_postgres::error::SqlState;
 
 use crate::Attempt;
 
-/// Whether the source has a character, for each one that it was asked about.
+/// Caches, for each character, whether the source's encoding has it.
 #[derive(Default)]
 pub(crate) struct Encoding(HashMap<char, bool>);
 
 /// The name of the source's encoding, unless that has all characters.
-pub(crate) async fn narrow(db: &Client) -> Attempt<Option<String>> {
+pub(crate) async fn limited_encoding(db: &Client) -> Attempt<Option<String>> {
     let name: String = db.query_one("SHOW server_encoding", &[]).await?.get(0);
     Ok((!["UTF8", "SQL_ASCII"].contains(&name.as_str())).then_some(name))
 }
 
 impl Encoding {
-    /// Replaces what the source would refuse. It may answer with errors, so it must be in no
-    /// transaction.
+    /// Replaces the characters that the encoding lacks with `?`. Probing them causes errors, so the
+    /// connection must not be in a transaction.
     pub(crate) async fn fit(&mut self, db: &Client, text: &str) -> Attempt<String> {
         let mut fitting = String::with_capacity(text.len());
         for one in text.chars() {

@@ -1,7 +1,7 @@
-//! Keeps the fence as the phase says.
+//! Keeps the fence enabled or disabled, as the phase requires.
 //!
-//! The application's own work can change it. A bulk load may enable all triggers, and a migration
-//! may replace a table.
+//! The application can change the fence by accident. A bulk load may enable all triggers, and a
+//! schema migration may replace a table.
 
 use tokio_postgres::Client;
 
@@ -9,13 +9,13 @@ use crate::state::{self, State};
 use crate::{Attempt, Move, catalog};
 
 impl Move {
-    /// What is wrong, if the fence is not as the phase says.
+    /// A description of the fault, if the fence does not match the phase.
     pub(crate) async fn fence_fault(&self, db: &Client, state: &State) -> Attempt<Option<String>> {
         let is_up = state.phase.has_fence();
-        let tables = catalog::fenced_otherwise(db, &self.settings, is_up)
+        let tables = catalog::tables_with_wrong_fence(db, &self.settings, is_up)
             .await?
             .join(", ");
-        // The fence changes with the phase.
+        // A mismatch means nothing if the phase has changed since it was read.
         if tables.is_empty() || State::read(db).await?.epoch != state.epoch {
             return Ok(None);
         }
@@ -30,8 +30,8 @@ impl Move {
         }))
     }
 
-    /// Raises or lifts the fence, if something else has changed it. Warns if that is not enough.
-    pub(crate) async fn mend_fence(&self, db: &Client, state: &State) -> Attempt<()> {
+    /// Makes the fence match the phase again. Warns once for each fault.
+    pub(crate) async fn repair_fence(&self, db: &Client, state: &State) -> Attempt<()> {
         let Some(fault) = self.fence_fault(db, state).await? else {
             self.warned.lock().take();
             return Ok(());
@@ -40,7 +40,7 @@ impl Move {
             (self.notify)(&format!("warning: {fault}"));
             state::note(db, &fault).await?;
         }
-        // The lock keeps the phase as it is.
+        // The row lock prevents a concurrent change of the phase.
         let sql = "SELECT holdfast_move.set_fence($2)
                    FROM (SELECT FROM holdfast_move.state WHERE epoch = $1 FOR UPDATE) s";
         db.execute(sql, &[&state.epoch, &state.phase.has_fence()]).await?;

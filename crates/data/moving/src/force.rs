@@ -1,7 +1,7 @@
 //! `back --force`: returns to the source without Holdfast's last changes.
 //!
-//! A cluster that does not answer this command may still answer services. So the fence stays
-//! until the realm is closed, or a person has declared the cluster lost.
+//! A cluster that this command cannot reach may still serve the application. So the fence stays
+//! until the realm is closed, or an operator has declared the cluster lost.
 
 use holdfast_sinks::{Error, ErrorKind, Trouble};
 use serde::Serialize;
@@ -9,9 +9,9 @@ use tokio_postgres::Client;
 
 use crate::session::Lock;
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, once, problems, realm, refusal, timeline};
+use crate::{Attempt, Move, problems, realm, refusal, timeline, without_retry};
 
-/// What a forced return has left behind.
+/// The result of a forced return.
 #[derive(Debug, Serialize)]
 pub struct Forced {
     /// The source has all of Holdfast's changes before this time. `None`: that is not known.
@@ -20,16 +20,16 @@ pub struct Forced {
 
 impl Move {
     /// Closes the realm and lifts the fence. `lost` is the ID of the move's cluster, if all its
-    /// nodes are stopped for good. That has no effect while one of them answers.
+    /// nodes are stopped permanently. It is ignored while one of them answers.
     pub async fn force_back(&self, lost: Option<&str>) -> Result<Forced, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let (db, state) = self.begin_step(&[]).await?;
             if let Some(target) = &state.target
                 && target.split(' ').next() != Some(self.realm.as_str())
             {
                 return Err(refusal(format!("this move goes to {target}"), "check --realm"));
             }
-            // `run` would open the realm again at any moment.
+            // In this phase, a running `run` could open the realm again at any time.
             if state.phase == Phase::Opening {
                 Lock::Run.take(&db).await?;
             }
@@ -45,9 +45,9 @@ impl Move {
             };
             db.batch_execute("UPDATE holdfast_move.state SET verified_with = NULL")
                 .await?;
-            // A repeated command must not hold back what the source has written since.
+            // A retry of this command must not keep the source's newer writes from being copied.
             if state.phase.has_fence() || timeline::is_new(&db).await? {
-                overwrite_nothing(&db).await?;
+                make_queue_compare_only(&db).await?;
             }
             if let Some(found) = found {
                 Box::pin(self.close(&db, &state, &found)).await?;
@@ -61,7 +61,7 @@ impl Move {
         .await
     }
 
-    /// Closes the realm `found`. In a restored cluster, it is as open as it was in the backup.
+    /// Closes the realm `found`. In a restored cluster, it is open if it was open in the backup.
     async fn close(&self, db: &Client, state: &State, found: &str) -> Attempt<()> {
         if state.target.is_none() {
             self.require_no_other_realm(state).await?;
@@ -81,12 +81,13 @@ impl Move {
         };
         self.require_not_finished(state, &realm).await?;
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
-        if realm::is_of(&realm, state) {
-            // First, because a repeated command cannot tell that a closed realm was open.
+        if realm::is_mirror_of(&realm, state) {
+            // This comes first, because a retry could not tell that the closed realm had been open.
             if is_open {
                 realm::retarget(db, found).await?;
             }
-            // A standby may have missed the copy too. Another one would undo all later changes.
+            // A promoted standby may have missed the copy too. A new copy would undo all later
+            // changes.
             if self.was_switched().await? {
                 let sql = "UPDATE holdfast_move.state SET target = $1, is_copied = true
                            WHERE coalesce(target, $1) = $1";
@@ -109,9 +110,10 @@ impl Move {
     }
 }
 
-/// Turns all waiting work of `run` into comparisons, so that `verify` names the newer accounts.
-async fn overwrite_nothing(db: &Client) -> Attempt<()> {
-    problems::hold(db).await?;
+/// Turns all queued imports and retries into comparisons, so that `verify` reports the newer
+/// accounts.
+async fn make_queue_compare_only(db: &Client) -> Attempt<()> {
+    problems::stop_retries(db).await?;
     Ok(db
         .batch_execute("UPDATE holdfast_move.queue SET compare_only = true")
         .await?)

@@ -1,11 +1,11 @@
-//! Whether the triggers queue the IDs that the view has. If they queue others, changes are lost
+//! Checks that the triggers queue the IDs that the view has. If they queue others, changes are lost
 //! although the queue is empty.
 //!
-//! The values cannot show that, because two columns of integers may have the same ones. So the
-//! evidence is the view's query. Wherever it reads a table, it must select the listed column as the
-//! ID, or require that column to equal the ID, directly or through other columns. A change of a row
-//! can then change only the user that is queued. Foreign keys are the evidence for a table that
-//! only a function reads.
+//! The data cannot prove that, because two integer columns may have the same values by chance. So
+//! this module analyzes the view's query. Wherever the view reads a table, it must select the
+//! listed column as the ID, or require that column to equal the ID, directly or transitively. A
+//! change of a row can then affect only the queued user. For a table that only a function reads,
+//! foreign keys are the evidence.
 //!
 //! Triggers queue a value as text. If the view's ID is text too, equal values must have one
 //! spelling: `'007'` equals `7` as a number, and `Ann` equals `ann` as `citext`.
@@ -18,22 +18,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, Compared, Found, Queries, Read, Source};
+use self::origins::{Column, ColumnReference, Compared, Found, Queries, Source};
 use self::tree::Tree;
-use crate::catalog::{self, Named, Schema};
+use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
 use crate::{Attempt, refusal};
 
-/// Sentences about the columns in `[tables]`.
+/// The messages that result from checking the columns in `[tables]`.
 #[derive(Default)]
-pub(crate) struct Verdict {
+pub(crate) struct IdCheck {
     /// Changes would be lost.
     pub(crate) faults: Vec<String>,
     /// There is no evidence either way.
-    pub(crate) doubts: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
-impl Verdict {
+impl IdCheck {
     /// Judges the settings, if the view's column at `id_at` is the ID.
     pub(crate) async fn of(db: &Client, settings: &Settings, id_at: usize) -> Attempt<Self> {
         let schema = catalog::schema(db, settings, id_at as u32 + 1).await?;
@@ -47,31 +47,31 @@ impl Verdict {
         let Some(origins) = queries.of_view(schema.view, id_at as u32 + 1) else {
             let fault = "the view computes its ID, or has a LIMIT, DISTINCT ON or window across users, so the \
                          triggers would queue other IDs; select the column that [tables] names";
-            return Ok(Verdict {
+            return Ok(IdCheck {
                 faults: vec![fault.to_owned()],
-                ..Verdict::default()
+                ..IdCheck::default()
             });
         };
         let evidence = Evidence::new(&schema, &origins, &queries.search());
-        let mut verdict = Verdict {
+        let mut id_check = IdCheck {
             faults: catalog::virtual_columns(db, settings).await?,
-            ..Verdict::default()
+            ..IdCheck::default()
         };
-        let listed: BTreeSet<&Named> = schema.columns.values().filter(|one| one.is_listed).collect();
+        let listed: BTreeSet<&TableColumn> = schema.columns.values().filter(|one| one.is_listed).collect();
         for column in listed {
             let (table, name) = (&column.table, &column.name);
             match evidence.objection(column) {
-                Some(why) => verdict.faults.push(format!(
+                Some(why) => id_check.faults.push(format!(
                     "[tables] names {name} for {table}, but {why}, so changes of that table would be lost"
                 )),
                 None if evidence.referring.contains(column) => {}
-                None => verdict.doubts.push(format!(
+                None => id_check.warnings.push(format!(
                     "neither the view nor a foreign key shows that {table}.{name} has the view's ID; if it has \
                      other values, changes of that table are lost"
                 )),
             }
         }
-        Ok(verdict)
+        Ok(id_check)
     }
 
     pub(crate) fn require_no_fault(&self) -> Attempt<()> {
@@ -81,45 +81,46 @@ impl Verdict {
         Err(refusal(
             self.faults.join("; "),
             "the view's ID and each column in [tables] must have the same values, and each join must require that, \
-             without OR; mend the view or [tables], run the SQL of `holdfast move setup`, and verify",
+             without OR; fix the view or [tables], run the SQL of `holdfast move setup`, and verify",
         ))
     }
 }
 
 /// What the view and the foreign keys say about the columns of the tables.
 struct Evidence<'s> {
-    /// The view selects them as the ID.
-    selected: BTreeSet<&'s Named>,
-    /// Those, and all that it compares with them.
-    compared: BTreeSet<&'s Named>,
-    /// Those, and all that foreign keys lead to.
-    referring: BTreeSet<&'s Named>,
-    /// Those of them that have the ID's spelling.
-    exact: BTreeSet<&'s Named>,
+    /// The columns that the view selects as the ID.
+    selected: BTreeSet<&'s TableColumn>,
+    /// `selected`, and all columns that the view compares with them.
+    compared: BTreeSet<&'s TableColumn>,
+    /// `compared`, and all columns that foreign keys link to them.
+    referring: BTreeSet<&'s TableColumn>,
+    /// The columns of `referring` whose text form equals that of the ID.
+    exact: BTreeSet<&'s TableColumn>,
     /// The listed columns of the tables that the view reads.
-    read: BTreeSet<&'s Named>,
-    /// Those of them that need not equal the ID, in some place.
-    free: BTreeSet<&'s Named>,
-    ties: Vec<(&'s Named, &'s Named)>,
+    read: BTreeSet<&'s TableColumn>,
+    /// The columns of `read` that some part of the query does not require to equal the ID.
+    free: BTreeSet<&'s TableColumn>,
+    links: Vec<(&'s TableColumn, &'s TableColumn)>,
 }
 
 impl<'s> Evidence<'s> {
-    fn new(schema: &'s Schema, origins: &BTreeSet<Read>, found: &Found<'_>) -> Self {
+    fn new(schema: &'s Schema, origins: &BTreeSet<ColumnReference>, found: &Found<'_>) -> Self {
         let named = |(one, other): &(Column, Column)| schema.columns.get(one).zip(schema.columns.get(other));
-        let of_reads = |(one, other): (Read, Read)| named(&one.column.zip(other.column)?);
+        let of_reads =
+            |(one, other): (ColumnReference, ColumnReference)| named(&one.column.zip(other.column)?);
         let selected = origins.iter().filter_map(|one| schema.columns.get(&one.column?));
-        let selected: BTreeSet<&Named> = selected.collect();
-        let mut ties: Vec<_> = found
+        let selected: BTreeSet<&TableColumn> = selected.collect();
+        let mut links: Vec<_> = found
             .compared
             .iter()
             .flat_map(Compared::pairs)
             .filter_map(of_reads)
             .collect();
-        let compared = tied(selected.clone(), &ties);
+        let compared = transitive_closure(selected.clone(), &links);
         let keys: Vec<_> = schema.foreign_keys.iter().filter_map(named).collect();
-        ties.extend(&keys);
+        links.extend(&keys);
 
-        let keeps_spelling = |kind: &str, (one, other): (&Named, &Named)| {
+        let keeps_spelling = |kind: &str, (one, other): (&TableColumn, &TableColumn)| {
             let is_native = ["integer", "uuid"].contains(&kind) && one.kind == kind && other.kind == kind;
             !schema.has_text_id || kind == "text" || is_native
         };
@@ -134,23 +135,23 @@ impl<'s> Evidence<'s> {
             .iter()
             .copied()
             .filter(|pair| keeps_spelling(&pair.1.kind, *pair));
-        let exact_ties: Vec<_> = exact_comparisons.chain(exact_keys).collect();
+        let exact_links: Vec<_> = exact_comparisons.chain(exact_keys).collect();
         let (read, free) = read_and_free(schema, origins, found);
         Evidence {
-            referring: tied(selected.clone(), &ties),
-            exact: tied(selected.clone(), &exact_ties),
+            referring: transitive_closure(selected.clone(), &links),
+            exact: transitive_closure(selected.clone(), &exact_links),
             selected,
             compared,
             read,
             free,
-            ties,
+            links,
         }
     }
 
     /// Why a listed column does not have the view's ID.
-    fn objection(&self, column: &'s Named) -> Option<String> {
+    fn objection(&self, column: &'s TableColumn) -> Option<String> {
         let (table, name) = (&column.table, &column.name);
-        let in_table = |all: &BTreeSet<&Named>| -> Vec<String> {
+        let in_table = |all: &BTreeSet<&TableColumn>| -> Vec<String> {
             let own = all.iter().filter(|one| one.table == *table);
             own.map(|one| one.name.clone()).collect()
         };
@@ -172,7 +173,7 @@ impl<'s> Evidence<'s> {
                 right.join(" or ")
             ));
         }
-        let others = tied(BTreeSet::from([column]), &self.ties);
+        let others = transitive_closure(BTreeSet::from([column]), &self.links);
         let mut others = others.iter().filter(|_| !self.referring.contains(column));
         if let Some(other) = others.find(|other| other.table != *table && !other.is_listed) {
             return Some(format!(
@@ -185,8 +186,8 @@ impl<'s> Evidence<'s> {
     }
 }
 
-/// The reads that equal the ID in every row that matters.
-fn bound(origins: &BTreeSet<Read>, found: &Found<'_>) -> BTreeSet<Read> {
+/// The column references that equal the ID in every row that contributes to the result.
+fn bound(origins: &BTreeSet<ColumnReference>, found: &Found<'_>) -> BTreeSet<ColumnReference> {
     let mut steps = Vec::new();
     for Compared { sides, restricts, .. } in &found.compared {
         steps.extend(restricts[0].then_some((&sides[1], &sides[0])));
@@ -200,7 +201,7 @@ fn bound(origins: &BTreeSet<Read>, found: &Found<'_>) -> BTreeSet<Read> {
     });
     let mut bound = origins.clone();
     // A side with several columns has the ID only if each of them has.
-    let has_id = |bound: &BTreeSet<Read>, side: &BTreeSet<Read>| {
+    let has_id = |bound: &BTreeSet<ColumnReference>, side: &BTreeSet<ColumnReference>| {
         let mut columns = side.iter().filter(|one| one.column.is_some()).peekable();
         columns.peek().is_some() && columns.all(|one| bound.contains(one))
     };
@@ -216,12 +217,12 @@ fn bound(origins: &BTreeSet<Read>, found: &Found<'_>) -> BTreeSet<Read> {
 /// See [`Evidence::read`] and [`Evidence::free`].
 fn read_and_free<'s>(
     schema: &'s Schema,
-    origins: &BTreeSet<Read>,
+    origins: &BTreeSet<ColumnReference>,
     found: &Found<'_>,
-) -> (BTreeSet<&'s Named>, BTreeSet<&'s Named>) {
+) -> (BTreeSet<&'s TableColumn>, BTreeSet<&'s TableColumn>) {
     let bound = bound(origins, found);
-    // A view or a query of `WITH` has one set of items, however often it is named. So each naming
-    // must be bound in the same columns.
+    // A view or a CTE has one set of `FROM` items, however often it is referenced. So each
+    // reference must constrain the same output columns to the ID.
     let outputs = |item: &usize| {
         let own = bound.iter().filter(|one| one.item == *item);
         own.map(|one| one.output).collect::<BTreeSet<_>>()
@@ -245,7 +246,7 @@ fn read_and_free<'s>(
             let is_recursive = hides_recursion || found.in_recursion.contains(&item);
             if is_mixed
                 || is_recursive
-                || !bound.contains(&Read {
+                || !bound.contains(&ColumnReference {
                     item,
                     column,
                     output: 0,
@@ -258,9 +259,12 @@ fn read_and_free<'s>(
     (read, free)
 }
 
-/// These columns, and all that the ties lead to.
-fn tied<'n>(mut all: BTreeSet<&'n Named>, ties: &[(&'n Named, &'n Named)]) -> BTreeSet<&'n Named> {
-    while let Some((one, other)) = ties
+/// The transitive closure of these columns under `links`.
+fn transitive_closure<'n>(
+    mut all: BTreeSet<&'n TableColumn>,
+    links: &[(&'n TableColumn, &'n TableColumn)],
+) -> BTreeSet<&'n TableColumn> {
+    while let Some((one, other)) = links
         .iter()
         .find(|(one, other)| all.contains(one) != all.contains(other))
     {

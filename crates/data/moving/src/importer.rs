@@ -1,7 +1,8 @@
 //! Sends users to the realm, to store or to compare them.
 //!
-//! A call returns once each item has its result. A broken stream is not resumed: `run` raises the
-//! generation and reads the users again. So no old item can take effect after a newer one.
+//! A call returns once each item has its result. A broken stream is not resumed: `run` increments
+//! the mirror's generation, and rereads the users. So no old item can take effect after a newer
+//! one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::{Attempt, Move};
 const AGE_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) struct Importer<'m> {
-    of: &'m Move,
+    migration: &'m Move,
     /// `None`: only compare.
     generation: Option<u64>,
     import: Import,
@@ -32,8 +33,8 @@ pub(crate) type Results = BTreeMap<String, v1::ImportItemResult>;
 
 impl<'m> Importer<'m> {
     /// Connects when the first user is sent.
-    pub(crate) fn new(of: &'m Move, generation: Option<u64>) -> Self {
-        let mut options = ImportOptions::new(&of.realm, new_request_id(), v1::ImportMode::Compare);
+    pub(crate) fn new(migration: &'m Move, generation: Option<u64>) -> Self {
+        let mut options = ImportOptions::new(&migration.realm, new_request_id(), v1::ImportMode::Compare);
         options.window = PAGE as usize;
         options.stall_timeout = Duration::from_secs(20);
         if generation.is_some() {
@@ -41,12 +42,12 @@ impl<'m> Importer<'m> {
             options.patience = Duration::ZERO;
         }
         let (items, source) = mpsc::unbounded();
-        let import = of
+        let import = migration
             .client
             .import_accounts(options, source)
             .mirroring(generation.unwrap_or(0));
         Importer {
-            of,
+            migration,
             generation,
             import,
             items,
@@ -60,7 +61,7 @@ impl<'m> Importer<'m> {
         users: impl IntoIterator<Item = (&String, &User)>,
     ) -> Attempt<Results> {
         if self.opened.elapsed() > AGE_MAX {
-            *self = Importer::new(self.of, self.generation);
+            *self = Importer::new(self.migration, self.generation);
         }
         let users: Vec<_> = users.into_iter().collect();
         for (id, user) in &users {

@@ -1,12 +1,14 @@
-//! Moves accounts in from a live PostgreSQL, the *source*, and out again.
+//! Live migration of accounts from PostgreSQL, the *source*, with a way to roll back.
 //!
-//! Triggers put the ID of each changed user into a queue. [`Move::run`] reads those users again
-//! from a view, and makes their accounts equal. After the switch it follows the realm's changes
-//! instead, and hands them to the team's function `put_back`.
+//! Triggers put the ID of each changed user into a queue. [`Move::run`] rereads those users from a
+//! view, and overwrites their accounts. After the cutover, the *switch*, it follows the realm's
+//! change feed instead, and passes each change to the operator's SQL function `put_back`. The
+//! rollback is called the *return*.
 //!
-//! All state is in the source, and changes in the same transaction as the fence and the rows that
-//! it describes. So a standby that takes over has a state that fits its data. Only `run` changes
-//! rows or opens the realm. The other commands set a [`Phase`] or fill the queue, and wait.
+//! All state is in the source, and is committed together with the rows that it describes and with
+//! the *fence*, a trigger that rejects writes. So a promoted standby has a state that matches its
+//! data. Only `run` changes rows or *opens* the realm for writes. The other commands set a
+//! [`Phase`] or fill the queue, and wait.
 //!
 //! ```text
 //!             switch           run            run
@@ -16,9 +18,9 @@
 //!   +-----------------------------------+---------- Closing
 //! ```
 //!
-//! The fence is raised before the realm is opened, and lifted after it is closed. Closing changes
-//! the realm's etag, so a delayed request to open it fails. A promoted standby may lack the fence,
-//! so it refuses writes until the realm has been closed again.
+//! The fence is enabled before the realm is opened, and disabled after the realm is closed. Closing
+//! changes the realm's etag, so a delayed request to open it fails. A promoted standby may lack the
+//! fence, so it rejects writes until the realm has been closed again.
 //!
 //! The crate prints nothing. Its errors are written for users of `holdfast move`.
 #![forbid(unsafe_code)]
@@ -75,13 +77,13 @@ pub use self::status::Status;
 pub use self::verify::Verified;
 pub use self::view::Rows;
 
-/// The pause between two looks at the source's state or queue.
+/// The polling interval for the source's state and queue.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The result of work that may succeed if it is tried again.
 type Attempt<T> = Result<T, Trouble>;
 
-/// Gets the number of users that are done, and an estimate of all.
+/// A callback that receives the number of processed users, and the estimated total.
 pub type Progress<'p> = &'p dyn Fn(u64, u64);
 
 /// A move between one database and one realm.
@@ -93,7 +95,7 @@ pub struct Move {
     realm: String,
     call: CallOptions,
     notify: Notify,
-    /// The warning about the fence that still holds.
+    /// The last warning about the fence, so that it is not printed twice.
     warned: Mutex<Option<String>>,
 }
 
@@ -120,24 +122,24 @@ impl Move {
     }
 }
 
-/// Does work that is not repeated.
-async fn once<T>(work: std::pin::Pin<Box<impl Future<Output = Attempt<T>>>>) -> Result<T, Error> {
+/// Runs a command once, and turns a transient failure into an error that suggests a retry.
+async fn without_retry<T>(work: std::pin::Pin<Box<impl Future<Output = Attempt<T>>>>) -> Result<T, Error> {
     work.await.map_err(|trouble| match trouble {
         Trouble::Lasting(error) => error,
         Trouble::Passing(why) => Error::new(ErrorKind::Unavailable, why).hint(
-            "it is safe to repeat the command; `holdfast move status` shows which side takes the writes",
+            "it is safe to retry the command; `holdfast move status` shows which side takes the writes",
         ),
     })
 }
 
-/// The state of the move does not allow something.
+/// An error for a command that the state of the move does not allow.
 fn refusal(why: impl Into<String>, hint: impl Into<String>) -> Trouble {
     Error::new(ErrorKind::Conflict, why).hint(hint).into()
 }
 
-/// The SQLSTATE of an error that a user's value may cause in the team's view or function.
-fn state_of_value(error: &tokio_postgres::Error) -> Option<&str> {
-    // Classes of errors, in this order: too many rows, data, limits, PL/pgSQL.
+/// The SQLSTATE, if one user's data may have caused this error in the view or in `put_back`.
+fn data_error_state(error: &tokio_postgres::Error) -> Option<&str> {
+    // The SQLSTATE classes: cardinality violation, data exception, program limit, PL/pgSQL error.
     let is_of_value = |state: &&str| matches!(state.get(..2), Some("21" | "22" | "54" | "P0"));
     error
         .code()
@@ -145,10 +147,10 @@ fn state_of_value(error: &tokio_postgres::Error) -> Option<&str> {
         .filter(is_of_value)
 }
 
-/// The trouble with the team's view or function. Some messages repeat a value, which may be a
-/// secret.
-fn without_values(error: tokio_postgres::Error) -> Trouble {
-    match state_of_value(&error) {
+/// Converts an error of the view or of `put_back`. PostgreSQL's message is dropped if it may quote
+/// a value, which could be a secret.
+fn redacted(error: tokio_postgres::Error) -> Trouble {
+    match data_error_state(&error) {
         Some(state) => Error::invalid(format!(
             "a user's value causes the error {state}, which PostgreSQL's log explains"
         ))
@@ -157,8 +159,8 @@ fn without_values(error: tokio_postgres::Error) -> Trouble {
     }
 }
 
-/// A trouble with its hint, in one line.
-fn told(trouble: &Trouble) -> String {
+/// The message and the hint of a failure, in one line.
+fn message_with_hint(trouble: &Trouble) -> String {
     match trouble {
         Trouble::Lasting(Error {
             message,

@@ -1,8 +1,9 @@
-//! The source's side of a load, which takes the place of the copy.
+//! Reads the source for `holdfast move load`, which replaces the initial copy.
 //!
-//! Each user is read after the triggers exist, so a later change is in the queue. That holds as
-//! long as no `run` empties the queue into another cluster. So the load has the lock of `run`, and
-//! puts its ID into the column `reading`. Every `run` overwrites that before it reads the queue.
+//! Each user is read after the triggers exist, so any later change is in the queue. That holds as
+//! long as no `run` drains the queue into another cluster. So the load takes the lock of `run`, and
+//! writes its ID to the column `reading`. Every `run` overwrites that column before it reads the
+//! queue.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +14,14 @@ use tokio_postgres::Client;
 use crate::session::Lock;
 use crate::state::State;
 use crate::view::{Rows, User, View};
-use crate::{Attempt, Move, catalog, once, queue, realm, refusal, timeline};
+use crate::{Attempt, Move, catalog, queue, realm, refusal, timeline, without_retry};
 
 /// Comes before the load's ID in the column `reading`.
 const LOAD: &str = "load ";
 
 /// Reads the view for a cluster that does not run yet.
 pub struct Loader<'m> {
-    of: &'m Move,
+    migration: &'m Move,
     db: Client,
     view: View,
     target: String,
@@ -28,15 +29,15 @@ pub struct Loader<'m> {
     pub source: String,
     /// About how many users there are.
     pub estimate: u64,
-    /// What must be the same when the load continues.
+    /// Fingerprints that must be unchanged when an interrupted load resumes.
     pub facts: BTreeMap<String, String>,
 }
 
 impl Move {
-    /// Connects, and tests the set-up as `run` does. Changes nothing.
+    /// Connects, and checks the setup as `run` does. Changes nothing.
     pub async fn loader(&self, realm: &v1::Realm, cluster: &str) -> Result<Loader<'_>, Error> {
-        once(Box::pin(async {
-            realm::require_grace(realm)?;
+        without_retry(Box::pin(async {
+            realm::require_deletion_grace(realm)?;
             let db = self.connect().await?;
             let source = State::read(&db).await?.source_name();
             Lock::Run.take(&db).await?;
@@ -45,11 +46,11 @@ impl Move {
             let session = self.checked(&db, unchecked).await?;
             session.require_ids().await?;
             let view = session.view;
-            let mut facts = catalog::foundations(&db, &self.settings).await?;
+            let mut facts = catalog::fingerprints(&db, &self.settings).await?;
             facts.retain(|name, _| name == "the view");
-            facts.insert("the mapping".to_owned(), view.reading.clone());
+            facts.insert("the mapping".to_owned(), view.conversion_id.clone());
             Ok(Loader {
-                of: self,
+                migration: self,
                 estimate: view.estimate(&db).await?,
                 target: self.target_in(cluster),
                 db,
@@ -63,7 +64,7 @@ impl Move {
 }
 
 impl Loader<'_> {
-    /// The state, if the source is sure to have the newest data, and queues all its changes.
+    /// The state. Fails unless the source has the newest data, and queues all its changes.
     async fn state(&self) -> Attempt<State> {
         let state = State::read(&self.db).await?;
         if state.phase.has_fence() {
@@ -81,12 +82,12 @@ impl Loader<'_> {
                 "if no cluster takes the writes, `holdfast move back --force --lost-cluster ID` gives them to the source",
             ));
         }
-        let mut gaps = catalog::unlisted(&self.db, &self.of.settings).await?;
-        gaps.extend(catalog::unwatched(&self.db, &self.of.settings).await?);
+        let mut gaps = catalog::unlisted_tables(&self.db, &self.migration.settings).await?;
+        gaps.extend(catalog::missing_triggers(&self.db, &self.migration.settings).await?);
         if !gaps.is_empty() {
             return Err(refusal(
                 gaps.join("; "),
-                "a change during the load could be lost; mend that first",
+                "a change during the load could be lost; fix that first",
             ));
         }
         Ok(state)
@@ -94,11 +95,13 @@ impl Loader<'_> {
 
     /// Makes the new cluster the move's target. Leaving another one needs the realm in `confirm`.
     pub async fn begin(&self, id: &str, confirm: &str) -> Result<(), Error> {
-        self.of.check_confirmation(confirm)?;
-        once(Box::pin(async {
+        self.migration.check_confirmation(confirm)?;
+        without_retry(Box::pin(async {
             let state = self.state().await?;
-            let is_unfinished =
-                !state.is_copied && state.reading.is_some_and(|reading| reading.starts_with(LOAD));
+            let is_unfinished = !state.is_copied
+                && state
+                    .conversion_id
+                    .is_some_and(|conversion_id| conversion_id.starts_with(LOAD));
             match state.target {
                 Some(target) if target == self.target && is_unfinished => {}
                 // A verification of either cluster would count for both.
@@ -129,9 +132,11 @@ impl Loader<'_> {
 
     /// Fails unless the queue has all changes since this load began.
     pub async fn require_own(&self, id: &str) -> Result<(), Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let state = self.state().await?;
-            if state.target.as_ref() == Some(&self.target) && state.reading == Some(format!("{LOAD}{id}")) {
+            if state.target.as_ref() == Some(&self.target)
+                && state.conversion_id == Some(format!("{LOAD}{id}"))
+            {
                 return Ok(());
             }
             Err(refusal(
@@ -142,9 +147,9 @@ impl Loader<'_> {
         .await
     }
 
-    /// The next rows, and the ID behind which more follow.
+    /// The next page of rows, and its last ID if more rows follow.
     pub async fn page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
-        once(Box::pin(self.view.paced_rows(&self.db, after))).await
+        without_retry(Box::pin(self.view.paced_rows(&self.db, after))).await
     }
 
     /// The item of each user, and whether the row has a problem that the item does not show.
@@ -161,14 +166,14 @@ impl Loader<'_> {
 
     /// Leaves these users to `run`, which stores their problems.
     pub async fn queue(&self, ids: &[String]) -> Result<(), Error> {
-        once(Box::pin(queue::add(&self.db, ids, false))).await
+        without_retry(Box::pin(queue::add(&self.db, ids, false))).await
     }
 
     /// Tells `run` that it need not copy.
     pub async fn end(&self, id: &str, users: u64) -> Result<(), Error> {
         self.require_own(id).await?;
-        once(Box::pin(async {
-            // Those of an earlier cluster.
+        without_retry(Box::pin(async {
+            // The problems that were found with an earlier cluster must be checked again.
             queue::add_problems(&self.db, false).await?;
             let sql = "UPDATE holdfast_move.state SET copied = $1, is_copied = true";
             self.db.execute(sql, &[&users.cast_signed()]).await?;

@@ -1,8 +1,8 @@
-//! Rows whose accounts are merged into others. Such a row is left if it is
+//! Rows whose accounts are merged into others. Such a row remains if it is
 //! [protected](crate::protected), or after a forced return.
 //!
-//! Only the survivor's purge reports that the person is erased. So the row's problem has a cause of
-//! its own, by which that purge finds it.
+//! When the person is erased, the feed reports only the purge of the surviving account. So the
+//! row's problem has the cause `merged`, by which that purge finds the row.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,9 @@ use crate::session::Session;
 const MERGED: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
 
-/// A mirror cannot write a merged account. Undoing the merge later would not bring the row's bans.
-pub(crate) async fn refuse_acceptance(db: &Client) -> Attempt<()> {
+/// Withdraws the acceptance of these problems. An import cannot write a merged account, so undoing
+/// the merge later would not restore the row's bans.
+pub(crate) async fn withdraw_acceptance(db: &Client) -> Attempt<()> {
     let is_merged = Facts::of(db).await?.has(Cause::Merged);
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
     Ok(db.batch_execute(&sql).await?)
@@ -32,8 +33,8 @@ fn has_state(change: &v1::AccountChange, state: v1::AccountState) -> bool {
 }
 
 impl Session<'_> {
-    /// Gives the problems of such rows their cause.
-    pub(crate) async fn name_merged(&self, found: &mut [Problem]) -> Attempt<()> {
+    /// Gives the problems of merged accounts the cause `merged`.
+    pub(crate) async fn mark_merged(&self, found: &mut [Problem]) -> Attempt<()> {
         let unreadable = found.iter().filter(|one| one.kind == UNREADABLE);
         let ids: Vec<String> = unreadable.map(|one| one.user_id.clone()).collect();
         let merged = self.merged_among(&ids).await?;
@@ -43,7 +44,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Those of the users whose accounts are merged into others.
+    /// The users among `ids` whose accounts are merged into others.
     pub(crate) async fn merged_among(&self, ids: &[String]) -> Attempt<BTreeSet<String>> {
         let accounts = self.accounts(ids).await?.into_iter();
         Ok(accounts
@@ -53,7 +54,7 @@ impl Session<'_> {
     }
 
     /// Adds the merges whose survivors are purged, so that their rows are deleted.
-    pub(crate) async fn add_erased(
+    pub(crate) async fn add_purged_merges(
         &self,
         changes: &mut Vec<v1::AccountChange>,
         withheld: &[v1::AccountChange],
@@ -74,7 +75,9 @@ impl Session<'_> {
 
     /// The merge of this account, if its last survivor is purged.
     async fn erased_with_survivor(&self, id: &str) -> Attempt<Option<v1::AccountChange>> {
-        let line = self.line_from(format!("{}/accounts/{id}", self.of.realm)).await?;
+        let line = self
+            .merge_chain(format!("{}/accounts/{id}", self.migration.realm))
+            .await?;
         let merged = line.accounts.into_iter().next().filter(|_| line.ends_purged);
         Ok(merged.map(|account| v1::AccountChange {
             name: account.name.clone(),
@@ -83,15 +86,21 @@ impl Session<'_> {
         }))
     }
 
-    /// Follows the merges from the account with this name. An empty name has no accounts.
-    pub(crate) async fn line_from(&self, mut name: String) -> Attempt<Line> {
-        let mut line = Line::default();
+    /// Follows the merges that start at the account with this name. An empty name gives an empty
+    /// chain.
+    pub(crate) async fn merge_chain(&self, mut name: String) -> Attempt<MergeChain> {
+        let mut line = MergeChain::default();
         while !name.is_empty() {
             let request = v1::GetAccountRequest {
                 name: std::mem::take(&mut name),
                 ..Default::default()
             };
-            match self.of.client.get_account(request, &self.of.call).await {
+            match self
+                .migration
+                .client
+                .get_account(request, &self.migration.call)
+                .await
+            {
                 Err(error) if error.reason == "ACCOUNT_PURGED" => line.ends_purged = true,
                 // A restored cluster may lack it. The problem stays.
                 Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => {}
@@ -108,7 +117,7 @@ impl Session<'_> {
 
 /// Accounts of which each is merged into the next.
 #[derive(Default)]
-pub(crate) struct Line {
+pub(crate) struct MergeChain {
     pub(crate) accounts: Vec<v1::Account>,
     pub(crate) ends_purged: bool,
 }

@@ -1,8 +1,8 @@
-//! Refuses a pooler that shares the server's sessions among its clients.
+//! Refuses a connection pooler that shares server sessions among clients, as transaction mode does.
 //!
-//! The settings and the locks of a command belong to its session. Through such a pooler, they would
-//! reach the application, and stay after the command has ended. So this asks only simple queries
-//! that leave nothing behind.
+//! A command's settings and advisory locks belong to its session. Through such a pooler, they would
+//! leak to the application, and outlive the command. So this check uses only simple queries, which
+//! leave no state behind.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::Attempt;
 /// In a busy pool, a client may get the same session again by chance.
 const ROUNDS: usize = 5;
 /// How long a second connection may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if `db` changes its session, or if another connection gets that session, too.
 pub(crate) async fn require_session(db: &Client, server: &PostgresServer) -> Attempt<()> {
     let own = process(db).await?;
     // A limit may allow no second connection. A pooler that shares sessions would have a free one.
-    let mut other = tokio::time::timeout(PATIENCE, server.connect())
+    let mut other = tokio::time::timeout(PROBE_TIMEOUT, server.connect())
         .await
         .ok()
         .and_then(Result::ok);
@@ -28,7 +28,7 @@ pub(crate) async fn require_session(db: &Client, server: &PostgresServer) -> Att
         // Twice, because two sessions may be handed out in turn.
         let mut is_shared = process(db).await? != own || process(db).await? != own;
         if let Some(client) = other.take()
-            && let Ok(Ok(found)) = tokio::time::timeout(PATIENCE, process(&client)).await
+            && let Ok(Ok(found)) = tokio::time::timeout(PROBE_TIMEOUT, process(&client)).await
         {
             is_shared |= found == own;
             other = Some(client);

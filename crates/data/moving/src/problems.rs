@@ -13,7 +13,7 @@ use serde::Serialize;
 use tokio_postgres::{Client, Row};
 
 pub(crate) use self::facts::{Cause, Facts};
-pub(crate) use self::open::Open;
+pub(crate) use self::open::OpenProblems;
 use crate::Attempt;
 use crate::encoding::Encoding;
 use crate::importer::Results;
@@ -31,12 +31,12 @@ const STRAY: &str = "stray";
 pub(crate) const PURGED: &str = "purged";
 const VANISHED: &str = "vanished";
 
-/// SQL for the `try_time` of a *held* problem. It is not tried again, because that would overwrite
-/// an account that may be newer than its row.
-pub(crate) const HELD: &str = "'infinity'::timestamptz";
+/// SQL for the `try_time` of a problem that is never retried. A retry would overwrite an account
+/// that may be newer than its row.
+pub(crate) const NO_RETRY: &str = "'infinity'::timestamptz";
 
-/// What a held problem of an unread row means.
-const MAY_BE_NEWER: &str = "the row may lack later changes of the account, such as a ban, so repeat them in the row \
+/// The warning for a row that was never copied, and whose account may have changed since.
+const MAY_BE_NEWER: &str = "the row may lack later changes of the account, such as a ban, so re-apply them to the row \
      or use `holdfast move settle` after a switch";
 
 /// Why an account is not equal to its row.
@@ -69,14 +69,14 @@ impl Problem {
         }
     }
 
-    /// Whether the account got nothing of the row.
-    pub(crate) fn is_unread(&self) -> bool {
+    /// Whether the row was rejected as a whole, so that its account has none of its data.
+    pub(crate) fn is_uncopied(&self) -> bool {
         self.kind == UNREADABLE || self.cause == Some(Cause::PasskeyTaken)
     }
 }
 
-/// The problems that the results for these users show.
-pub(crate) fn of(users: &Users, results: &Results) -> Vec<Problem> {
+/// Derives the problems of these users from the results of an import or a comparison.
+pub(crate) fn from_results(users: &Users, results: &Results) -> Vec<Problem> {
     let problem = |(id, user): (&String, &User)| {
         let new = |kind, detail| Problem::new(id, kind, detail);
         Some(match (user, results.get(id).filter(|result| result.code != 0)) {
@@ -161,22 +161,23 @@ pub(crate) fn field_of(path: &str) -> &str {
     }
 }
 
-/// Makes all problems [`HELD`].
-pub(crate) async fn hold(db: &Client) -> Attempt<()> {
-    // A later change of the account need not change the description of these problems.
+/// Stops the retries of all problems.
+pub(crate) async fn stop_retries(db: &Client) -> Attempt<()> {
+    // For these kinds, a later change of the account may leave the description unchanged. So they
+    // must be accepted again.
     let sql = format!(
-        "UPDATE holdfast_move.problems SET try_time = {HELD},
+        "UPDATE holdfast_move.problems SET try_time = {NO_RETRY},
          accepted = accepted AND kind <> '{DIFFERS}' AND NOT {}",
-        Facts::of(db).await?.is_unread()
+        Facts::of(db).await?.is_uncopied()
     );
     Ok(db.batch_execute(&sql).await?)
 }
 
 /// Replaces the problems of these users. An acceptance holds while the problem stays the same.
 ///
-/// A problem that a comparison finds is [`HELD`] until the account `is_written`. The collision of
-/// an identifier is not, because it says that all else is equal. No other problem replaces
-/// [`PURGED`].
+/// A problem that a comparison finds gets [`NO_RETRY`], until an import has written the account
+/// (`is_written`). A collision of identifiers is retried, because it implies that all else is
+/// equal. No other problem replaces [`PURGED`].
 pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_written: bool) -> Attempt<()> {
     if users.is_empty() {
         return Ok(());
@@ -193,23 +194,23 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
         ],
         false => [""; 3],
     };
-    let (was_unread, is_unread) = (facts.is_unread(), Facts::stored().is_unread());
+    let (was_uncopied, is_uncopied) = (facts.is_uncopied(), Facts::stored().is_uncopied());
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
-                         AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR {was_unread} AND NOT $5)))
+                         AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR {was_uncopied} AND NOT $5)))
          INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time {columns})
          SELECT user_id, kind, detail,
-                CASE WHEN $5 OR kind = '{COLLISION}' AND NOT {is_unread} THEN now() ELSE {HELD} END {values}
+                CASE WHEN $5 OR kind = '{COLLISION}' AND NOT {is_uncopied} THEN now() ELSE {NO_RETRY} END {values}
          FROM unnest($2::text[], $3::text[], $4::text[], $7::text[], $8::text[])
               found (user_id, kind, detail, cause, paths)
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
-             try_time = coalesce(nullif(excluded.try_time, {HELD}), p.try_time),
+             try_time = coalesce(nullif(excluded.try_time, {NO_RETRY}), p.try_time),
              accepted = p.accepted AND p.detail = excluded.detail {updates}
          WHERE p.kind <> '{PURGED}'"
     );
     let all: Vec<&String> = users.keys().collect();
-    // A row that is marked as deleted equals any deleted account, whatever data each has.
-    let marked: Vec<&String> = users.keys().filter(|id| users[*id].is_marked()).collect();
+    // A soft-deleted row compares equal to any deleted account, so that result solves no problem.
+    let marked: Vec<&String> = users.keys().filter(|id| users[*id].is_soft_deleted()).collect();
     let causes: Vec<_> = problems.iter().map(|one| one.cause.map(Cause::name)).collect();
     let paths: Vec<_> = problems.iter().map(|one| &one.paths).collect();
     let mut encoding = Encoding::default();
@@ -237,24 +238,25 @@ pub(crate) async fn store(db: &Client, users: &Users, problems: &[Problem], is_w
     Ok(())
 }
 
-/// Those of the users whose problems say that their accounts got nothing of their rows.
-pub(crate) async fn unread_among(db: &Client, ids: &[String]) -> Attempt<BTreeSet<String>> {
-    let is_unread = Facts::of(db).await?.is_unread();
-    let sql = format!("SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {is_unread}");
+/// The users among `ids` whose problems say that their rows were never copied.
+pub(crate) async fn uncopied_among(db: &Client, ids: &[String]) -> Attempt<BTreeSet<String>> {
+    let is_uncopied = Facts::of(db).await?.is_uncopied();
+    let sql =
+        format!("SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {is_uncopied}");
     let rows = db.query(&sql, &[&ids]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// Those of the IDs that have no problem of an account.
-pub(crate) async fn unexplained(db: &Client, ids: &[&String]) -> Attempt<Vec<String>> {
+/// The IDs that have no problem, or only a `stray` one.
+pub(crate) async fn without_problem(db: &Client, ids: &[&String]) -> Attempt<Vec<String>> {
     let sql = "SELECT unnest($1::text[])
                EXCEPT SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind <> $2";
     let rows = db.query(sql, &[&ids, &STRAY]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-/// Stores that triggers have queued these IDs, which the view cannot have. They may stand for
-/// any user, so only a person can end these problems.
+/// Stores that triggers have queued these IDs, which do not fit the view's ID type. Any user's
+/// change may have been lost, so only an operator can end these problems.
 pub(crate) async fn store_strays(db: &Client, ids: &[String]) -> Attempt<()> {
     let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
                ON CONFLICT DO NOTHING";
@@ -294,14 +296,14 @@ pub(crate) async fn vanished_count(db: &Client, ids: &[&String]) -> Attempt<usiz
     Ok(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// Queues the problems that have waited longest, because a change of another user or of the realm's
-/// rules may have solved them. The other kinds wait for a person. So do errors of the view, which
-/// would fill PostgreSQL's log.
+/// Queues the collisions and unreadable rows that have waited longest, because a change of another
+/// user or of the realm's rules may have solved them. Other kinds wait for an operator. So do
+/// errors of the view, whose retries would flood PostgreSQL's log.
 pub(crate) async fn retry(db: &Client) -> Attempt<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id)
          SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
-         AND NOT {} AND try_time < {HELD} ORDER BY try_time LIMIT 50",
+         AND NOT {} AND try_time < {NO_RETRY} ORDER BY try_time LIMIT 50",
         Facts::of(db).await?.has(Cause::ViewFails)
     );
     Ok(db.batch_execute(&sql).await?)
@@ -311,7 +313,7 @@ pub(crate) async fn retry(db: &Client) -> Attempt<()> {
 pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id, compare_only)
-         SELECT user_id, try_time = {HELD} FROM holdfast_move.problems
+         SELECT user_id, try_time = {NO_RETRY} FROM holdfast_move.problems
          WHERE kind = 'collision' AND NOT accepted"
     );
     Ok(db.batch_execute(&sql).await?)
@@ -321,10 +323,10 @@ pub(crate) async fn retry_collisions(db: &Client) -> Attempt<()> {
 pub(crate) async fn accept(db: &Client, ids: &[String]) -> Attempt<Vec<String>> {
     let sql = format!(
         "WITH done AS (UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1)
-                       RETURNING user_id, {} AND try_time = {HELD} AS may_be_newer)
+                       RETURNING user_id, {} AND try_time = {NO_RETRY} AS may_be_newer)
          SELECT user_id, may_be_newer IS TRUE FROM unnest($1::text[]) user_id LEFT JOIN done USING (user_id)
          WHERE may_be_newer IS NOT FALSE",
-        Facts::of(db).await?.is_unread()
+        Facts::of(db).await?.is_uncopied()
     );
     let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
         (id, true) => format!("warning: --accept names {id:?}: {MAY_BE_NEWER}"),

@@ -1,18 +1,18 @@
-//! The list of the rows that hold something which their account never got.
+//! The list of *protected* rows, whose data was never copied to their accounts.
 //!
-//! Such a row is unreadable, or the source has marked it as deleted or hidden it. It may have a
-//! ban, a password or a withdrawal that Holdfast does not know, and putting any change back could
-//! remove that. So the changes of its account are [withheld](crate::withheld).
+//! Such a row is unreadable, soft-deleted, or hidden by the view. It may have a ban, a password or
+//! a consent withdrawal that Holdfast does not know, and `put_back` could overwrite that. So the
+//! changes of its account are [withheld](crate::withheld).
 //!
-//! While the source takes the writes, `run` lists the rows that it copies, and `verify` all others.
-//! After the switch, no change of a row's mark or account ends its protection. It ends once the row
-//! is gone or equal to its account, or a person has [settled](crate::settle) it.
+//! Before the switch, `run` lists the rows that it copies, and `verify` all others. After the
+//! switch, clearing the soft-delete flag or changing the account does not end the protection. It
+//! ends once the row is gone, equals its account, or has been [settled](crate::settle).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio_postgres::{Client, Row};
 
-use crate::hidden::{self, Part};
+use crate::hidden::{self, PageRange};
 use crate::problems::{DIFFERS, Problem};
 use crate::released::{self, Setup};
 use crate::session::Session;
@@ -23,21 +23,21 @@ use crate::{Attempt, queue};
 /// Why a row is protected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// It was marked or hidden, and `run` has not seen its account live since.
-    Marked,
-    /// Its account has got a restriction in place of its data.
-    Unread,
-    /// Its account has all of its data, but has got that restriction from another.
+    /// The row was soft-deleted or hidden, and `run` has not seen a live account for it since.
+    SoftDeleted,
+    /// The account has the restriction `source_unreadable` in place of the row's data.
+    Uncopied,
+    /// The account has the row's data, but has inherited that restriction through a merge.
     Inherited,
 }
 
 impl Reason {
-    const ALL: [Reason; 3] = [Reason::Marked, Reason::Unread, Reason::Inherited];
+    const ALL: [Reason; 3] = [Reason::SoftDeleted, Reason::Uncopied, Reason::Inherited];
 
     fn name(self) -> &'static str {
         match self {
-            Reason::Marked => "marked",
-            Reason::Unread => "unread",
+            Reason::SoftDeleted => "marked",
+            Reason::Uncopied => "unread",
             Reason::Inherited => "inherited",
         }
     }
@@ -45,23 +45,23 @@ impl Reason {
 
 /// An entry of the list.
 #[derive(Clone, Copy)]
-pub(crate) struct Listed {
+pub(crate) struct Protection {
     pub(crate) reason: Reason,
-    /// The revision of its account after which changes pass.
+    /// Set by `settle`: changes after this revision of the account are replicated again.
     pub(crate) settled: Option<u64>,
 }
 
-pub(crate) type Protected = BTreeMap<String, Listed>;
+pub(crate) type Protected = BTreeMap<String, Protection>;
 
-/// Those of the users that are protected.
+/// The list's entries for these users.
 pub(crate) async fn among(db: &Client, ids: &[String]) -> Attempt<Protected> {
     let sql =
         "SELECT user_id, reason, settled_revision FROM holdfast_move.protected WHERE user_id = ANY ($1)";
-    let listed = |row: &Row| Listed {
+    let listed = |row: &Row| Protection {
         reason: (Reason::ALL
             .into_iter()
             .find(|one| one.name() == row.get::<_, &str>(1)))
-        .unwrap_or(Reason::Marked),
+        .unwrap_or(Reason::SoftDeleted),
         settled: row.get::<_, Option<i64>>(2).map(i64::unsigned_abs),
     };
     let rows = db.query(sql, &[&ids]).await?;
@@ -77,8 +77,8 @@ pub(crate) async fn change(db: &Client, listed: &BTreeMap<String, Reason>, other
     Ok(db.execute(sql, &[&ids, &reasons, &others]).await.map(drop)?)
 }
 
-/// Follows what `run` has `found` when it wrote or compared the accounts of these users. Hidden
-/// users must be [marked](hidden::mark).
+/// Updates the list with the problems `found` by an import or a comparison of these users. Hidden
+/// users must already be [treated as soft-deleted](hidden::treat_as_soft_deleted).
 pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_switched: bool) -> Attempt<()> {
     if users.is_empty() || Setup::of(db).await? != Setup::Current {
         return Ok(());
@@ -87,12 +87,13 @@ pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_swi
     let (mut added, mut removed) = (BTreeMap::new(), Vec::new());
     for (id, user) in users {
         let problem = found.get(id);
-        if user.is_marked() || problem.is_some_and(|one| one.is_unread()) {
-            // After the switch, `put_back` has marked or spoiled the rows that are not listed.
-            let reason = if user.is_marked() {
-                Reason::Marked
+        if user.is_soft_deleted() || problem.is_some_and(|one| one.is_uncopied()) {
+            // After the switch, no row is added: `put_back` itself has soft-deleted it or made it
+            // unreadable.
+            let reason = if user.is_soft_deleted() {
+                Reason::SoftDeleted
             } else {
-                Reason::Unread
+                Reason::Uncopied
             };
             added.extend((!is_switched).then(|| (id.clone(), reason)));
         } else if !user.has_row() || problem.is_none_or(|one| one.kind != DIFFERS) {
@@ -103,17 +104,17 @@ pub(crate) async fn update(db: &Client, users: &Users, found: &[Problem], is_swi
 }
 
 impl Session<'_> {
-    /// Lists the users of a page that are marked or unreadable, unless the phase is over.
+    /// Protects the soft-deleted and unreadable rows of a page, unless the epoch has changed.
     pub(crate) async fn protect_page(&self, db: &Client, page: &Users, epoch: i64) -> Attempt<()> {
         let ids = page.keys().filter(|id| !matches!(page[*id], User::Present(_)));
         self.protect(db, ids.cloned().collect(), epoch).await
     }
 
-    /// The same for all hidden users.
+    /// Protects all rows that the view hides, unless the epoch has changed.
     pub(crate) async fn protect_hidden(&self, epoch: i64) -> Attempt<()> {
-        for part in Part::all(self.db).await? {
-            let lacking = self.view.lacking(self.db, part.ids(self.db).await?).await?;
-            self.protect(self.db, lacking, epoch).await?;
+        for part in PageRange::all(self.db).await? {
+            let without_rows = self.view.without_rows(self.db, part.ids(self.db).await?).await?;
+            self.protect(self.db, without_rows, epoch).await?;
         }
         Ok(())
     }
@@ -129,19 +130,21 @@ impl Session<'_> {
         // `run` may have handled a later change of a row before the row was listed.
         let new = new.iter().map(|row| row.get(0)).collect();
         let mut users = Box::pin(self.view.users(db, &new)).await?;
-        hidden::mark(db, &mut users).await?;
-        users.retain(|_, user| !user.is_marked());
+        hidden::treat_as_soft_deleted(db, &mut users).await?;
+        users.retain(|_, user| !user.is_soft_deleted());
         queue::add(db, &Vec::from_iter(users.into_keys()), true).await
     }
 
-    /// Fills the list if no switch has left it complete: a standby has missed that, or the setup
-    /// was that of an earlier release. It must come before any change is put back.
+    /// Fills the list if it is incomplete, because a promoted standby has missed the switch, or the
+    /// setup was that of an earlier release. This must happen before any change is put back.
     pub(crate) async fn complete_list(&self, state: &State) -> Attempt<()> {
-        let Session { db, of, view, .. } = self;
+        let Session {
+            db, migration, view, ..
+        } = self;
         if state.is_listed != Some(false) {
             return Ok(());
         }
-        (of.notify)("looking for rows that their accounts never got; changes wait until then");
+        (migration.notify)("looking for rows that were never copied; replication waits until then");
         let mut next = Some(None);
         while let Some(after) = next {
             let (rows, last) = view.paced_rows(db, after.as_deref()).await?;
@@ -155,7 +158,7 @@ impl Session<'_> {
     }
 }
 
-/// Stores that the list is complete, unless the phase is over. Lifting the fence takes that back.
+/// Marks the list as complete, unless the epoch has changed. Lifting the fence clears the mark.
 pub(crate) async fn declare_complete(db: &Client, state: &State) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET is_listed = true WHERE epoch = $1";
     Ok(db.execute(sql, &[&state.epoch]).await.map(drop)?)

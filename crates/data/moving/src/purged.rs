@@ -1,30 +1,35 @@
 //! Rows whose accounts are purged.
 //!
-//! A closed realm still allows purges, and no trigger reports them. So `verify` and each step look
-//! for such rows. They list the accounts, because the change log may no longer have the purges.
+//! A closed realm still allows purges, and no trigger reports them. So `verify`, `switch`, `back`
+//! and `finish` search for such rows. They list the accounts, because the change log may have been
+//! trimmed.
 
 use holdfast_client::v1::AccountState::{Deleted, Merged};
 
-use crate::problems::{HELD, PURGED};
+use crate::problems::{NO_RETRY, PURGED};
 use crate::session::Session;
 use crate::{Attempt, hidden, queue};
 
 impl Session<'_> {
-    /// Gives exactly these rows the problem [`PURGED`].
+    /// Stores the problem [`PURGED`] for each such row, and removes it from all other users.
     pub(crate) async fn find_purged(&self) -> Attempt<()> {
-        let Session { db, view, of, .. } = self;
+        let Session {
+            db, view, migration, ..
+        } = self;
         let (mut found, mut next) = (Vec::new(), Some(String::new()));
         while let Some(token) = next {
             let (states, later) = self.account_ids(&[Deleted, Merged], token).await?;
             let users = view.users(db, &states.keys().cloned().collect()).await?;
             let hidden = hidden::among(db, &users).await?;
             for (id, state) in states {
-                let is_marked = users[&id].is_marked() || hidden.contains(&id);
-                let name = format!("{}/accounts/{id}", of.realm);
+                let is_soft_deleted = users[&id].is_soft_deleted() || hidden.contains(&id);
+                let name = format!("{}/accounts/{id}", migration.realm);
                 let remains = match state {
-                    // A comparison finds its row, unless that is marked as deleted.
-                    Merged => is_marked && Box::pin(self.line_from(name)).await?.ends_purged,
-                    // A hidden row may be an emptied one, which stays for foreign keys.
+                    // A comparison reports the row of a merged account, unless the row is
+                    // soft-deleted.
+                    Merged => is_soft_deleted && Box::pin(self.merge_chain(name)).await?.ends_purged,
+                    // A hidden row does not count: it may be anonymized, and kept only for foreign
+                    // keys.
                     _ => users[&id].has_row(),
                 };
                 found.extend(remains.then_some(id));
@@ -33,9 +38,9 @@ impl Session<'_> {
         }
         let sql = format!(
             "INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
-             VALUES ($1, $2, 'the account was purged, but its row remains', {HELD})
+             VALUES ($1, $2, 'the account was purged, but its row remains', {NO_RETRY})
              ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
-                 try_time = {HELD}, accepted = p.accepted AND p.kind = excluded.kind"
+                 try_time = {NO_RETRY}, accepted = p.accepted AND p.kind = excluded.kind"
         );
         for id in &found {
             db.execute(&sql, &[id, &PURGED]).await?;

@@ -1,4 +1,4 @@
-//! Calls the team's function that writes an account to the source's tables.
+//! Calls `put_back`, the operator's SQL function that writes an account to the source's tables.
 
 use futures::{TryStreamExt, stream::FuturesOrdered};
 use holdfast_accounts::hash;
@@ -15,12 +15,12 @@ use crate::encoding::{Encoding, without_nul};
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::view::User;
-use crate::{Attempt, catalog, refusal, restrictions, told, without_values};
+use crate::{Attempt, catalog, message_with_hint, redacted, refusal, restrictions};
 
-/// Begins a transaction that passes the fence.
+/// Begins a transaction that bypasses the fence.
 pub(crate) const BEGIN: &str = "BEGIN; SET LOCAL holdfast_move.putting_back = 'on'";
 
-/// How many accounts the trial before a switch puts back.
+/// How many accounts the dry run before a switch passes to `put_back`.
 const TRIAL_ACCOUNTS: usize = 20;
 
 pub(crate) struct PutBack {
@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
     /// As JSON.
     account: String,
     fields: Vec<String>,
-    /// What the row has, if the password has not changed.
+    /// The hash as the row stores it, if the password has not changed.
     original_hash: Option<Secret<String>>,
 }
 
@@ -59,7 +59,7 @@ impl PutBack {
         })
     }
 
-    /// What the function gets for these changes. The source must be in no transaction.
+    /// The arguments of `put_back` for these changes. The connection must not be in a transaction.
     pub(crate) async fn arguments(
         &mut self,
         session: &Session<'_>,
@@ -77,7 +77,8 @@ impl PutBack {
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
             restrictions::hide_lockout(&mut account, stores_lockouts);
             let mut secrets = change.secrets.unwrap_or_default();
-            // The function would delete what the account never got. The user has a problem instead.
+            // `put_back` would delete the credentials that could not be converted. So they are left
+            // alone, and the user keeps a problem.
             if has_more_credentials(&rows[&id], &secrets) {
                 change.fields.retain(|field| field != "credentials");
             }
@@ -97,7 +98,7 @@ impl PutBack {
         Ok(all)
     }
 
-    /// Calls the function for each change, in order, without waiting in between.
+    /// Calls the function for each change, in order and pipelined.
     pub(crate) async fn call(&self, db: &Client, all: &[Arguments]) -> Result<(), Failed> {
         let calls = all.iter().map(async |one| {
             let called = db.execute(&self.statement, &[&one.account, &one.fields]).await;
@@ -123,8 +124,8 @@ fn has_more_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool {
     row.lost_credentials > usize::from(is_reset)
 }
 
-/// Gives a password that has not changed the text that its row has, and returns that. The old
-/// service may not understand the form in which the account has it.
+/// If the password is unchanged, replaces its hash with the row's original text, and returns that.
+/// The old service may not understand Holdfast's normalized format.
 fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Option<Secret<String>> {
     let converted = password(row.item.secrets.as_ref()?)?;
     let stored = secrets
@@ -144,9 +145,9 @@ fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &Converted) -> Opti
 pub(crate) struct Failed(String, tokio_postgres::Error);
 
 impl From<Failed> for Trouble {
-    /// The team can replace the function while `run` waits.
+    /// The error is transient, because the operator can replace the function while `run` retries.
     fn from(Failed(id, error): Failed) -> Self {
-        let why = told(&without_values(error));
+        let why = message_with_hint(&redacted(error));
         Trouble::Passing(format!("put_back fails for the account {id}: {why}"))
     }
 }
@@ -180,12 +181,12 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Puts some accounts back, and rolls that back. Each has a short transaction of its own,
-    /// because the application still writes.
+    /// A dry run: calls `put_back` for some accounts, and rolls back. Each call has its own short
+    /// transaction, because the application is still writing.
     pub(crate) async fn try_put_back(&self) -> Attempt<()> {
-        let Session { db, of, .. } = self;
-        let mut put_back = PutBack::prepare(db, &of.settings).await?;
-        let mut accounts = of.watch(Some(&[])).await?;
+        let Session { db, migration, .. } = self;
+        let mut put_back = PutBack::prepare(db, &migration.settings).await?;
+        let mut accounts = migration.watch(Some(&[])).await?;
         let mut message = accounts.next().await?;
         while message.changes.is_empty() && message.complete_time.is_none() {
             message = accounts.next().await?;
@@ -201,7 +202,8 @@ impl Session<'_> {
             .chunks(1)
         {
             let mut tried = Ok(());
-            // A writer may hold the row. The trial then yields, before the writer sees a deadlock.
+            // A writer may have locked the row. The dry run then times out before the writer sees a
+            // deadlock.
             for _ in 0..10 {
                 db.batch_execute(&format!("{BEGIN}; SET LOCAL lock_timeout = '300ms'"))
                     .await?;
@@ -219,13 +221,13 @@ impl Session<'_> {
             match tried {
                 Ok(()) => {}
                 Err(Failed(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    let writer = catalog::oldest_writer(db, &of.settings).await?;
+                    let writer = catalog::oldest_writer(db, &migration.settings).await?;
                     let why = format!("a long transaction holds the rows of the user {id} ({writer})");
                     return Err(Trouble::Passing(why));
                 }
                 Err(failed) => {
-                    let hint = "mend the function or its rights; nothing was changed";
-                    return Err(refusal(told(&failed.into()), hint));
+                    let hint = "fix the function or its privileges; nothing was changed";
+                    return Err(refusal(message_with_hint(&failed.into()), hint));
                 }
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tokio_postgres::Client;
 
 use crate::Attempt;
-use crate::problems::HELD;
+use crate::problems::NO_RETRY;
 use crate::view::PAGE;
 
 /// The oldest entries.
@@ -13,17 +13,18 @@ use crate::view::PAGE;
 pub(crate) struct Entries {
     numbers: Vec<i64>,
     pub(crate) changed: BTreeSet<String>,
-    /// Users in which `verify` has seen a difference.
+    /// Users that are only compared, and not overwritten.
     pub(crate) doubted: BTreeSet<String>,
 }
 
 impl Entries {
     pub(crate) async fn read(db: &Client) -> Attempt<Self> {
-        // A known problem is tried again instead, which keeps its description and its acceptance.
-        // A held one is not.
+        // A user with a known problem is imported again instead, which keeps the problem's
+        // description and acceptance. That does not apply to differences, or to problems that must
+        // not be retried.
         let sql = format!(
             "SELECT entry, user_id, compare_only AND coalesce(
-                 (SELECT kind = 'differs' OR try_time = {HELD}
+                 (SELECT kind = 'differs' OR try_time = {NO_RETRY}
                   FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
              FROM holdfast_move.queue q ORDER BY entry LIMIT $1"
         );

@@ -1,4 +1,4 @@
-//! The realm's side of a move: whose mirror it is, and its changes.
+//! The calls to Holdfast: the realm's mirror setting, its accounts and its change feed.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use crate::session::Session;
 use crate::state::State;
 use crate::{Attempt, Move, refusal, timeline};
 
-/// The name of the source in receipts of erasures.
+/// The consumer's name under which the source appears in erasure receipts.
 const CONSUMER: &str = "moved-from-postgres";
 
-/// A user whom the view hides by mistake is purged after the realm's grace, and that is final.
+/// The shortest `deletion_grace` allowed. A user whom the view hides by mistake is purged
+/// irreversibly after that time.
 const GRACE_SECONDS_MIN: i64 = 24 * 3_600;
 
 /// The most accounts that `BatchGetAccounts` returns.
@@ -31,14 +32,14 @@ fn generation(realm: &v1::Realm) -> u64 {
     realm.mirror.as_ref().map_or(0, |mirror| mirror.generation)
 }
 
-pub(crate) fn is_of(realm: &v1::Realm, state: &State) -> bool {
+pub(crate) fn is_mirror_of(realm: &v1::Realm, state: &State) -> bool {
     realm
         .mirror
         .as_ref()
         .is_some_and(|mirror| mirror.source == state.source_name())
 }
 
-pub(crate) fn require_grace(realm: &v1::Realm) -> Attempt<()> {
+pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> Attempt<()> {
     let grace = realm.config.as_ref().and_then(|config| config.deletion_grace);
     if grace.is_some_and(|grace| grace.seconds >= GRACE_SECONDS_MIN) {
         return Ok(());
@@ -49,8 +50,8 @@ pub(crate) fn require_grace(realm: &v1::Realm) -> Attempt<()> {
     ))
 }
 
-/// Goes on with a restored cluster whose realm was open. Each side may have changes that the other
-/// lacks, so nothing is copied, and `verify` names them.
+/// Makes a restored cluster whose realm was open the target. Each side may have changes that the
+/// other lacks, so nothing is copied, and `verify` reports the differences.
 pub(crate) async fn retarget(db: &Client, found: &str) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET target = $1, feed_cursor = NULL, verified_with = NULL
                WHERE target <> $1";
@@ -61,23 +62,25 @@ pub(crate) async fn retarget(db: &Client, found: &str) -> Attempt<()> {
 impl Session<'_> {
     /// The accounts of those of these users that have one, by their IDs in the source.
     pub(crate) async fn accounts(&self, ids: &[String]) -> Attempt<BTreeMap<String, v1::Account>> {
-        let Session { of, view, .. } = self;
+        let Session { migration, view, .. } = self;
         let valid = ids.iter().filter(|id| AccountId::new(id.as_str()).is_ok());
-        let names: Vec<String> = valid.map(|id| format!("{}/accounts/{id}", of.realm)).collect();
+        let names: Vec<String> = valid
+            .map(|id| format!("{}/accounts/{id}", migration.realm))
+            .collect();
         let mut all = BTreeMap::new();
         for batch in names.chunks(BATCH_MAX) {
             let request = v1::BatchGetAccountsRequest {
-                parent: of.realm.clone(),
+                parent: migration.realm.clone(),
                 names: batch.to_vec(),
                 ..Default::default()
             };
-            let accounts = Box::pin(of.client.batch_get_accounts(request, &of.call))
+            let accounts = Box::pin(migration.client.batch_get_accounts(request, &migration.call))
                 .await?
                 .accounts;
             all.extend(
                 accounts
                     .into_iter()
-                    .map(|one| (view.spelled(&one.account_id), one)),
+                    .map(|one| (view.source_id(&one.account_id), one)),
             );
         }
         Ok(all)
@@ -98,10 +101,11 @@ impl Move {
             .unwrap_or_default())
     }
 
-    /// Names the realm and its cluster. A restored cluster has another name.
+    /// Identifies the realm and its cluster. A restored cluster has another ID.
     pub(crate) async fn target(&self) -> Attempt<String> {
         let cluster = self.client.get_status(&self.call).await?.cluster_id;
-        // Otherwise the client ports could be those of another cluster than the admin ports.
+        // Pin the client, because the client ports could lead to another cluster than the admin
+        // ports.
         let pinned = self.client.clone().of_cluster(&cluster);
         pinned.map_err(|why| refusal(why.to_string(), "check --endpoints and --admin-endpoints"))?;
         Ok(self.target_in(&cluster))
@@ -132,7 +136,7 @@ impl Move {
     /// The realm, if it belongs to this move.
     pub(crate) async fn own_realm(&self, state: &State) -> Attempt<v1::Realm> {
         let realm = self.get_realm().await?;
-        if is_of(&realm, state) {
+        if is_mirror_of(&realm, state) {
             return Ok(realm);
         }
         self.require_not_finished(state, &realm).await?;
@@ -171,7 +175,7 @@ impl Move {
         loop {
             let page = self.client.list_realms(request.clone(), &self.call).await?;
             let mut others = page.realms.iter().filter(|realm| realm.name != self.realm);
-            if let Some(own) = others.find(|realm| is_of(realm, state)) {
+            if let Some(own) = others.find(|realm| is_mirror_of(realm, state)) {
                 return Err(refusal(
                     format!("this move goes to {}", own.name),
                     "check --realm",
@@ -184,8 +188,8 @@ impl Move {
         }
     }
 
-    /// Whether the source is a standby that may have missed both a switch and the return. Each of
-    /// them begins a generation, but so does each start of `run`.
+    /// Whether the source is a promoted standby that may have missed both a switch and the return.
+    /// Each of them increments the mirror's generation, but so does each start of `run`.
     pub(crate) async fn may_have_missed_return(
         &self,
         db: &Client,
@@ -195,13 +199,13 @@ impl Move {
         let is_behind = state
             .generation
             .is_some_and(|known| generation(realm) >= known + 2);
-        if !is_behind || !is_of(realm, state) || is_switched(realm) || !timeline::is_new(db).await? {
+        if !is_behind || !is_mirror_of(realm, state) || is_switched(realm) || !timeline::is_new(db).await? {
             return Ok(false);
         }
         self.was_switched().await
     }
 
-    /// Whether a move has ever tried to switch to this realm. Only that adds the consumer.
+    /// Whether a move has ever tried to switch to this realm. Only a switch registers the consumer.
     pub(crate) async fn was_switched(&self) -> Attempt<bool> {
         let request = v1::ListConsumersRequest {
             parent: self.realm.clone(),
@@ -213,9 +217,9 @@ impl Move {
 
     /// Opens or closes the realm, and returns the new generation.
     ///
-    /// `realm` was read before the phase is checked here. Lifting the fence first changes the
-    /// phase and then the etag. So however long this process stalls, it cannot open the realm
-    /// later.
+    /// The caller has read `realm` before the phase is checked here. Lifting the fence changes
+    /// first the phase and then the etag. So a process that stalls here cannot open the realm
+    /// afterwards.
     pub(crate) async fn set_mirror(
         &self,
         db: &Client,
@@ -266,7 +270,8 @@ impl Move {
         }
     }
 
-    /// The changes after a cursor. An empty one begins with all accounts, and `None` now.
+    /// Streams the changes after a cursor. An empty cursor starts with a snapshot, and `None`
+    /// starts now.
     pub(crate) async fn watch(&self, cursor: Option<&[u8]>) -> Attempt<Watch> {
         self.watch_from(cursor.map(|cursor| match cursor {
             [] => Start::Snapshot(v1::SnapshotStart {}),

@@ -1,8 +1,8 @@
 //! Moves whose setup is that of release 0.4.0 or 0.5.0, and their migration.
 //!
-//! Only the owner of the tables can run the new SQL, so such a move must go on without it. It has
-//! no list of [protected](crate::protected) rows, and only the sentence of a problem tells its
-//! cause. This module guesses both. No other may read those sentences.
+//! Only the owner of the tables can run the new SQL, so such a move must continue without it. It
+//! has no list of [protected](crate::protected) rows, and only a problem's `detail` tells its
+//! cause. This module infers both. No other module may parse `detail`.
 
 use std::collections::BTreeSet;
 
@@ -14,18 +14,18 @@ use tokio_postgres::Client;
 use crate::problems::{self, Cause, Facts};
 use crate::session::Session;
 use crate::view::User;
-use crate::withheld::{DELETED, has_restriction};
+use crate::withheld::{SOURCE_DELETED, has_restriction};
 use crate::{Attempt, hidden};
 
 pub(crate) const WARNING: &str = "warning: the setup is that of an earlier release, which protects deleted rows only \
-     while they keep their mark; run the SQL of `holdfast move setup` again, and verify";
+     while they are soft-deleted; run the SQL of `holdfast move setup` again, and verify";
 
-/// Whose SQL has prepared the source.
+/// The release whose setup SQL was run in the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setup {
-    /// It cannot show hidden rows, and every mark counts as the source's.
+    /// It cannot find hidden rows, and every soft delete counts as made by the application.
     Release4,
-    /// Its table `inactive` has the users whose rows `put_back` may have marked.
+    /// Its table `inactive` lists the users whose rows `put_back` may have soft-deleted.
     Release5,
     Current,
 }
@@ -43,12 +43,13 @@ impl Setup {
     }
 }
 
-/// What the sentences of problems tell. These words must stay for as long as this module does.
+/// Derives the missing columns from `detail`. These phrases must not change while this module
+/// exists.
 pub(crate) fn facts() -> Facts {
     let causes = [
         (Cause::ViewFails, "the view fails for this user%"),
         (Cause::Merged, "its account is merged into another%"),
-        (Cause::Spoiled, "the row no longer makes an account%"),
+        (Cause::BecameUnreadable, "the row no longer makes an account%"),
         (Cause::PasskeyTaken, "%has a passkey with this id%"),
     ];
     let cases = causes.map(|(cause, words)| format!("WHEN detail LIKE '{words}' THEN '{}'", cause.name()));
@@ -73,7 +74,7 @@ pub(crate) async fn migrate_problems(db: &Client) -> Attempt<()> {
     Ok(db.batch_execute(&sql).await?)
 }
 
-/// Gives a list that was filled from the rows what the earlier setup knew.
+/// Corrects a newly filled list of protected rows with what the earlier setup had stored.
 pub(crate) async fn correct_list(db: &Client) -> Attempt<()> {
     let sql = format!(
         "-- A person may have cleared the mark of a row whose account is still deleted.
@@ -87,7 +88,7 @@ pub(crate) async fn correct_list(db: &Client) -> Attempt<()> {
          INSERT INTO holdfast_move.protected (user_id, reason)
          SELECT user_id, 'unread' FROM holdfast_move.problems WHERE {}
          ON CONFLICT (user_id) DO UPDATE SET reason = excluded.reason",
-        Facts::stored().is_unread()
+        Facts::stored().is_uncopied()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -102,7 +103,7 @@ fn was_gone(change: &v1::AccountChange) -> bool {
 }
 
 impl Session<'_> {
-    /// The changed users that the list would have.
+    /// The changed users that the list of protected rows would contain, if the setup had one.
     pub(crate) async fn guess_protected(&self, changes: &[v1::AccountChange]) -> Attempt<BTreeSet<String>> {
         let Session { db, view, .. } = self;
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
@@ -111,15 +112,16 @@ impl Session<'_> {
         let mut marked = BTreeSet::new();
         for (change, id) in changes.iter().zip(&ids) {
             // A deleted account must reach its row, because a standby may have missed the deletion.
-            let is_revived = (change.account.as_ref())
-                .is_some_and(|account| account.state() == Suspended && has_restriction(account, DELETED));
-            let is_marked = match users[id] {
+            let is_revived = (change.account.as_ref()).is_some_and(|account| {
+                account.state() == Suspended && has_restriction(account, SOURCE_DELETED)
+            });
+            let is_soft_deleted = match users[id] {
                 User::Present(_) | User::Unreadable(..) => is_revived,
                 User::Absent { has_row: true } => true,
                 // The view may hide a living user for another reason, which this change may end.
                 User::Absent { .. } => hidden.contains(id) && (is_revived || was_gone(change)),
             };
-            marked.extend(is_marked.then(|| id.clone()));
+            marked.extend(is_soft_deleted.then(|| id.clone()));
         }
         if !marked.is_empty() && Setup::of(db).await? == Setup::Release5 {
             let sql = "SELECT user_id FROM holdfast_move.inactive WHERE user_id = ANY ($1)";
@@ -127,33 +129,33 @@ impl Session<'_> {
                 marked.remove::<str>(row.get(0));
             }
         }
-        marked.extend(problems::unread_among(db, &ids).await?);
+        marked.extend(problems::uncopied_among(db, &ids).await?);
         Ok(marked)
     }
 }
 
 /// What some changes add to the table `inactive`, and what they remove.
 #[derive(Default)]
-pub(crate) struct Marks {
+pub(crate) struct InactiveUpdate {
     inactive: Vec<String>,
     purged: Vec<String>,
 }
 
-impl Marks {
+impl InactiveUpdate {
     pub(crate) fn of(session: &Session<'_>, changes: &[v1::AccountChange]) -> Self {
-        let mut marks = Marks::default();
+        let mut inactive_update = InactiveUpdate::default();
         for change in changes {
             match change.account.as_ref().map(v1::Account::state) {
-                // The user stays listed, because only a later change may clear the row's mark.
+                // The user stays listed, because only a later change may undelete the row.
                 None | Some(Active) => {}
-                Some(Deleted) => marks.purged.push(session.user_of(change)),
-                Some(_) => marks.inactive.push(session.user_of(change)),
+                Some(Deleted) => inactive_update.purged.push(session.user_of(change)),
+                Some(_) => inactive_update.inactive.push(session.user_of(change)),
             }
         }
-        marks
+        inactive_update
     }
 
-    /// Belongs into the transaction that puts the changes back.
+    /// Must run in the transaction that puts the changes back.
     pub(crate) async fn store(&self, db: &Client) -> Attempt<()> {
         let sql = "INSERT INTO holdfast_move.inactive SELECT unnest($1::text[]) ON CONFLICT DO NOTHING";
         db.execute(sql, &[&self.inactive]).await?;

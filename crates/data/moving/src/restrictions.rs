@@ -175,7 +175,7 @@ impl Session<'_> {
         for page in ids.chunks(PAGE as usize) {
             let users = self.view.users(self.db, &page.iter().cloned().collect()).await?;
             for (id, account) in self.accounts(page).await? {
-                (self.of.notify)(&format!(
+                (self.migration.notify)(&format!(
                     "warning: the return replaces the restrictions of the user {id:?} ({}) with those of the row ({})",
                     describe_bans(&account.restrictions),
                     describe_bans(users.get(&id).map_or(&[], of_row))

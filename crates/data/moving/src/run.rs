@@ -1,11 +1,11 @@
-//! `run`: does what the phase asks for, until it is stopped.
+//! `holdfast move run`: replicates in the direction that the phase requires, until it is stopped.
 //!
-//! After any failure it begins again with the state in the source, as it does after a kill.
+//! After any failure, it restarts from the state stored in the source, as it does after a crash.
 
 mod backward;
 mod forward;
 mod pending;
-mod witness;
+mod rewind;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,27 +21,29 @@ use self::forward::Deletions;
 use crate::importer::Importer;
 use crate::queue::Entries;
 use crate::released::{self, Setup};
-use crate::session::{LISTS, Lock, Session};
+use crate::session::{Lock, PROTECTS_ROWS, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
-use crate::{Attempt, Move, hidden, once, pooler, problems, protected, realm, timeline, told};
+use crate::{
+    Attempt, Move, hidden, message_with_hint, pooler, problems, protected, realm, timeline, without_retry,
+};
 
-/// How often `run` looks at the realm, the view and the fence.
-const INSPECTION: Duration = Duration::from_secs(1);
-/// How often it looks at its connection. That takes a second one.
-const POOLER_INSPECTION: Duration = Duration::from_secs(10);
+/// How often `run` checks the realm, the view and the fence.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often `run` checks for a connection pooler, which needs a second connection.
+const POOLER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// When `run` tests its set-up again.
-struct Inspection {
+/// When the next periodic checks are due.
+struct PeriodicChecks {
     next: Instant,
     next_of_pooler: Instant,
 }
 
-impl Inspection {
+impl PeriodicChecks {
     fn new() -> Self {
-        Inspection {
+        PeriodicChecks {
             next: Instant::now(),
-            next_of_pooler: Instant::now() + POOLER_INSPECTION,
+            next_of_pooler: Instant::now() + POOLER_CHECK_INTERVAL,
         }
     }
 
@@ -49,18 +51,18 @@ impl Inspection {
         Instant::now() >= self.next
     }
 
-    /// Mends the fence. Returns whether the mapping and the realm's rules are still the same. Fails
-    /// if the view or the connection no longer fits.
+    /// Repairs the fence. Returns whether the mapping and the realm's rules are unchanged. Fails if
+    /// the view or the connection has become unsuitable.
     async fn passes(&mut self, session: &Session<'_>, state: &State) -> Attempt<bool> {
-        let Session { db, of, .. } = session;
+        let Session { db, migration, .. } = session;
         if Instant::now() >= self.next_of_pooler {
-            Box::pin(pooler::require_session(db, &of.server)).await?;
-            self.next_of_pooler = Instant::now() + POOLER_INSPECTION;
+            Box::pin(pooler::require_session(db, &migration.server)).await?;
+            self.next_of_pooler = Instant::now() + POOLER_CHECK_INTERVAL;
         }
-        of.mend_fence(db, state).await?;
-        let reading = of.session(db).await?.reading();
-        self.next = Instant::now() + INSPECTION;
-        Ok(reading == session.reading())
+        migration.repair_fence(db, state).await?;
+        let conversion_id = migration.session(db).await?.conversion_id();
+        self.next = Instant::now() + CHECK_INTERVAL;
+        Ok(conversion_id == session.conversion_id())
     }
 }
 
@@ -69,7 +71,7 @@ impl Move {
     /// or empty. It allows the move to take over a realm that has had accounts.
     ///
     /// # Errors
-    /// If a person must act. Once it has connected, it waits for a side that is down.
+    /// If an operator must intervene. Once connected, it waits for a side that is down.
     pub async fn run(&self, mut confirm: &str) -> Result<Infallible, Error> {
         self.check_confirmation(confirm)?;
         let connect = async || {
@@ -77,9 +79,9 @@ impl Move {
             Lock::Run.take(&db).await?;
             Attempt::Ok(db)
         };
-        let mut db = once(Box::pin(connect())).await?;
-        once(Box::pin(State::read(&db))).await?;
-        if once(Box::pin(Setup::of(&db))).await? != Setup::Current {
+        let mut db = without_retry(Box::pin(connect())).await?;
+        without_retry(Box::pin(State::read(&db))).await?;
+        if without_retry(Box::pin(Setup::of(&db))).await? != Setup::Current {
             (self.notify)(released::WARNING);
         }
         let (mut outage, mut deletions) = (Outage::new(self.notify), Deletions::default());
@@ -90,11 +92,11 @@ impl Move {
                 outage.over();
             }
             let Err(trouble) = done else { continue };
-            let why = told(&trouble);
+            let why = message_with_hint(&trouble);
             let is_connected =
                 db.batch_execute("ROLLBACK").await.is_ok() && state::note(&db, &why).await.is_ok();
             if let Trouble::Lasting(error) = trouble {
-                // Such a pooler causes errors that do not name it.
+                // A pooler in transaction mode causes misleading errors, so check for one first.
                 if let Err(Trouble::Lasting(cause)) =
                     Box::pin(pooler::require_session(&db, &self.server)).await
                 {
@@ -104,12 +106,12 @@ impl Move {
             }
             outage.wait(&why).await;
             if !is_connected {
-                // This frees the lock. The server may need a while to notice.
+                // Disconnecting frees the advisory lock. The server may need a while to notice.
                 drop(db);
                 db = loop {
                     match Box::pin(connect()).await {
                         Ok(db) => break db,
-                        Err(trouble) => outage.wait(&told(&trouble)).await,
+                        Err(trouble) => outage.wait(&message_with_hint(&trouble)).await,
                     }
                 };
                 outage.over();
@@ -136,7 +138,8 @@ impl Move {
         Ok(())
     }
 
-    /// Returns when the phase has changed, or something else that the work rests on.
+    /// Does the work of the current phase. Returns when the phase, the mapping or the realm
+    /// changes.
     async fn do_phase(&self, db: &Client, confirm: &mut &str, deletions: &mut Deletions) -> Attempt<()> {
         let mut state = State::read(db).await?;
         Box::pin(self.require_no_missed_cluster(db, &state)).await?;
@@ -159,17 +162,17 @@ impl Move {
                     true => "the source has missed a switch, but has refused all writes",
                     false => "the realm was open without the fence, so the source may have taken writes",
                 };
-                self.fence_again(db, state, why).await
+                self.restore_fence(db, state, why).await
             }
             Phase::Mirroring | Phase::Fenced | Phase::Forced
                 if Box::pin(self.may_have_missed_return(db, &state, &realm)).await? =>
             {
-                self.fence_again(db, state, realm::MISSED_RETURN).await
+                self.restore_fence(db, state, realm::MISSED_RETURN).await
             }
             Phase::Mirroring | Phase::Fenced => {
                 let generation = self.set_mirror(db, &state, realm, false, "").await?;
                 (self.notify)("Holdfast follows the source");
-                self.mend_fence(db, &state).await?;
+                self.repair_fence(db, &state).await?;
                 Box::pin(self.session(db).await?.forward(generation, deletions)).await
             }
             Phase::Opening => {
@@ -179,25 +182,26 @@ impl Move {
                 Ok(())
             }
             Phase::Switched => {
-                // First, because the migration that has removed the fence may also end this
-                // command.
-                self.mend_fence(db, &state).await?;
+                // The schema migration that has removed the fence may also break the view and end
+                // this command. So the fence is repaired first.
+                self.repair_fence(db, &state).await?;
                 Box::pin(self.session(db).await?.backward(&state)).await
             }
             Phase::Closing if state.is_overdue => {
-                let why = state.lateness();
-                state.give_up(db, why).await
+                let why = state.timeout_reason();
+                state.abort(db, why).await
             }
             Phase::Closing => {
                 let session = self.session(db).await?;
                 self.set_mirror(db, &state, realm, false, "").await?;
                 Box::pin(session.backward(&state)).await
             }
-            // A standby may have missed a later switch. Only a person knows which side is newer.
+            // A promoted standby may have missed a later switch. Only an operator knows which side
+            // is newer.
             Phase::Forced if realm::is_switched(&realm) && timeline::refuses_writes(db).await? => {
                 Err(crate::refusal(
                     "the realm is open, and the source may have missed a switch after its forced return",
-                    "if the source is newer, repeat `holdfast move back --force`; if Holdfast is, execute \
+                    "if the source is newer, rerun `holdfast move back --force`; if Holdfast is, execute \
                      `UPDATE holdfast_move.state SET phase = 'mirroring'` and start this command again",
                 ))
             }
@@ -208,8 +212,8 @@ impl Move {
         }
     }
 
-    /// Keeps a source that may lack changes from overwriting their accounts.
-    async fn fence_again(&self, db: &Client, mut state: State, why: &str) -> Attempt<()> {
+    /// Enables the fence again, so that a source that may lack changes does not overwrite accounts.
+    async fn restore_fence(&self, db: &Client, mut state: State, why: &str) -> Attempt<()> {
         // A forced return leaves a cursor, which is older than the source's own writes.
         db.execute(
             "UPDATE holdfast_move.state SET feed_cursor = NULL WHERE epoch = $1",
@@ -231,7 +235,7 @@ impl Move {
             return Ok(());
         }
         let (found, realm) = (self.target().await?, self.get_realm().await?);
-        if *known == found || !realm::is_of(&realm, state) || !realm::is_switched(&realm) {
+        if *known == found || !realm::is_mirror_of(&realm, state) || !realm::is_switched(&realm) {
             return Ok(());
         }
         Err(crate::refusal(
@@ -244,7 +248,7 @@ impl Move {
         ))
     }
 
-    /// Goes on with another cluster only if both sides agree on which of them takes the writes.
+    /// Accepts a restored cluster as the target, if both sides agree on which one takes the writes.
     async fn accept_restored(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
         let (found, realm) = (self.target().await?, self.get_realm().await?);
         if state.target.as_ref().is_none_or(|known| *known == found) {
@@ -256,7 +260,7 @@ impl Move {
                 "check --realm and --confirm",
             ));
         }
-        let is_open = realm::is_of(&realm, state) && realm::is_switched(&realm);
+        let is_open = realm::is_mirror_of(&realm, state) && realm::is_switched(&realm);
         match (state.phase, is_open) {
             (Phase::Switched, true) => realm::retarget(db, &found).await,
             (Phase::Mirroring | Phase::Forced, false) => Ok(()),
@@ -267,10 +271,10 @@ impl Move {
         }
     }
 
-    /// Makes the realm the mirror of this move, unless it is. The copy then begins anew.
+    /// Makes the realm the mirror of this move, unless it already is. The copy then starts again.
     async fn adopt(&self, db: &Client, state: &State, confirm: &str) -> Attempt<()> {
         let (target, realm) = (self.target().await?, self.get_realm().await?);
-        let is_own = realm::is_of(&realm, state);
+        let is_own = realm::is_mirror_of(&realm, state);
         if is_own && state.target.as_ref() == Some(&target) {
             return Ok(());
         }
@@ -283,15 +287,15 @@ impl Move {
         }
         // A source without a target is older than any switch of this move, and must not undo it.
         let closes = !is_own || state.target.is_some();
-        // Only the move's own realm can tell a standby that it has missed nothing.
+        // Only the move's own realm can prove that a promoted standby has missed no switch.
         if closes && timeline::is_new(db).await? {
             Box::pin(self.require_not_finished(state, &realm)).await?;
             return Err(crate::refusal(
-                format!("a standby has taken over, and {target} cannot tell whether it has missed a switch"),
+                format!("a standby was promoted, and {target} cannot tell whether it has missed a switch"),
                 "check --realm and the endpoints; if it has missed none, run `holdfast move back --force`",
             ));
         }
-        realm::require_grace(&realm)?;
+        realm::require_deletion_grace(&realm)?;
         self.session(db).await?.require_ids().await?;
         let forget = "UPDATE holdfast_move.state
                       SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
@@ -306,19 +310,24 @@ impl Move {
 }
 
 impl Session<'_> {
-    /// The oldest entries of the queue. An ID that fits neither the view nor an account becomes a
-    /// problem instead. That stops the next step, but not the changes of other users.
+    /// The oldest entries of the queue. An ID that fits neither the view's ID type nor an account
+    /// becomes a `stray` problem. That blocks the next step, but not the replication of other
+    /// users.
     async fn entries(&self) -> Attempt<Entries> {
         let Session { db, view, .. } = self;
         let mut entries = Entries::read(db).await?;
-        let unfit: Vec<&String> = entries.changed.iter().filter(|id| !view.can_have(id)).collect();
+        let unfit: Vec<&String> = entries
+            .changed
+            .iter()
+            .filter(|id| !view.fits_id_type(id))
+            .collect();
         if unfit.is_empty() {
             return Ok(entries);
         }
         let mut strays = Vec::new();
-        let unexplained = problems::unexplained(db, &unfit).await?;
-        let accounts = Box::pin(self.accounts(&unexplained)).await?;
-        for id in unexplained {
+        let without_problem = problems::without_problem(db, &unfit).await?;
+        let accounts = Box::pin(self.accounts(&without_problem)).await?;
+        for id in without_problem {
             // The move itself queues accounts that were created in Holdfast, with any ID.
             if !accounts.contains_key(&id) {
                 entries.changed.remove(&id);
@@ -347,36 +356,38 @@ impl Session<'_> {
             }
             _ => BTreeSet::new(),
         };
-        let mut found = problems::of(&users, &results);
-        // An acceptance holds only while the description stays the same.
+        let mut found = problems::from_results(&users, &results);
+        // An acceptance ends if the description changes, so describe a collision as the copy does.
         for problem in &mut found {
             let reason = results.get(&problem.user_id).map(v1::ImportItemResult::reason);
             if let (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) =
                 (reason, &users[&problem.user_id])
             {
-                Box::pin(self.name_holders(problem, user)).await?;
+                Box::pin(self.describe_collision(problem, user)).await?;
             }
         }
-        // A hidden row keeps its problem, like one that is marked as deleted.
-        hidden::mark(self.db, &mut users).await?;
-        self.keep_kinds(&users, &mut found, is_switched).await?;
-        Box::pin(self.name_merged(&mut found)).await?;
+        // A row that the view hides keeps its problem, as a soft-deleted row does.
+        hidden::treat_as_soft_deleted(self.db, &mut users).await?;
+        self.reclassify(&users, &mut found, is_switched).await?;
+        Box::pin(self.mark_merged(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await?;
         // A partial comparison does not prove that a row is equal to its account.
         users.retain(|id, _| !lagging.contains(id));
         protected::update(self.db, &users, &found, is_switched).await
     }
 
-    /// Tells `verify` how this process reads the rows. A change voids the verification.
-    async fn announce_reading(&self) -> Attempt<()> {
-        let earlier = State::read(self.db).await?.reading;
-        // The last `run` has stored its problems without their causes.
-        if self.setup == Setup::Current && earlier.is_some_and(|reading| !reading.ends_with(LISTS)) {
+    /// Stores which mapping and rules this process uses. A change invalidates the verification.
+    async fn store_conversion_id(&self) -> Attempt<()> {
+        let earlier = State::read(self.db).await?.conversion_id;
+        // A `run` of an earlier release has stored its problems without the column `cause`.
+        if self.setup == Setup::Current
+            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTS_ROWS))
+        {
             released::migrate_problems(self.db).await?;
         }
         let sql = "UPDATE holdfast_move.state SET reading = $1, readings = readings + 1
                    WHERE reading IS DISTINCT FROM $1";
-        self.db.execute(sql, &[&self.reading()]).await?;
+        self.db.execute(sql, &[&self.conversion_id()]).await?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! A connection to the source, and the locks that keep commands apart.
+//! A connection to the source, and the advisory locks that make commands mutually exclusive.
 //!
 //! A command works on the connection that holds its lock. So one that has lost the lock can change
 //! nothing more in the source.
@@ -8,15 +8,15 @@ use holdfast_sinks::Error;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::ids::Verdict;
+use crate::ids::IdCheck;
 use crate::released::Setup;
 use crate::view::View;
 use crate::{Attempt, Move, catalog, pooler, refusal};
 
-/// A row that a policy hides would look deleted, so that is made an error. Values have one spelling
-/// whatever the server's defaults are. The locks of a vanished command end within half a minute.
-/// A connection may be idle for as long as another one reads all users.
-const PREPARATION: &str = "
+/// Row-level security would make a row look deleted, so it raises an error instead. Values get one
+/// text format, whatever the server's defaults are. Keepalives free a dead command's locks within
+/// 30 s. Timeouts are off, because one connection may be idle while another reads all users.
+const SESSION_SETTINGS: &str = "
     SET row_security = off; SET default_transaction_isolation = 'read committed'; SET jit = off;
     SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET extra_float_digits = 1; SET bytea_output = 'hex';
     SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3;
@@ -29,7 +29,7 @@ const PREPARATION: &str = "
 /// The first key of the advisory locks.
 const LOCKS: i32 = i32::from_be_bytes(*b"hfmv");
 
-/// What only one command at a time may do.
+/// The advisory locks: one for `run` and `load`, and one for the commands that change the phase.
 #[derive(Clone, Copy)]
 pub(crate) enum Lock {
     Run = 1,
@@ -38,7 +38,7 @@ pub(crate) enum Lock {
 
 /// A move with its connection and its view.
 pub(crate) struct Session<'m> {
-    pub(crate) of: &'m Move,
+    pub(crate) migration: &'m Move,
     pub(crate) db: &'m Client,
     pub(crate) view: View,
     pub(crate) setup: Setup,
@@ -52,7 +52,7 @@ impl Move {
         if db.query_one(is_old, &[]).await?.get(0) {
             return Err(Error::invalid("a move needs PostgreSQL 14 or later").into());
         }
-        db.batch_execute(PREPARATION).await?;
+        db.batch_execute(SESSION_SETTINGS).await?;
         Ok(db)
     }
 
@@ -74,9 +74,9 @@ impl Move {
             return Err(refusal(broken.join("; "), hint));
         }
         let session = session.await?;
-        let verdict = Box::pin(Verdict::of(db, &self.settings, session.view.id_at)).await?;
-        verdict.require_no_fault()?;
-        let wrong = catalog::miswatched(db, &self.settings).await?;
+        let id_check = Box::pin(IdCheck::of(db, &self.settings, session.view.id_at)).await?;
+        id_check.require_no_fault()?;
+        let wrong = catalog::triggers_on_wrong_column(db, &self.settings).await?;
         if !wrong.is_empty() {
             let hint = "run the SQL of `holdfast move setup` again, and verify";
             return Err(refusal(wrong.join("; "), hint));
@@ -89,14 +89,14 @@ impl Move {
         self.session_by_rules(db, &rules).await
     }
 
-    /// The same without a cluster.
+    /// Like [`unchecked_session`](Self::unchecked_session), with given rules instead of a cluster.
     pub(crate) async fn session_by_rules<'m>(
         &'m self,
         db: &'m Client,
         rules: &v1::RealmConfig,
     ) -> Attempt<Session<'m>> {
         Ok(Session {
-            of: self,
+            migration: self,
             db,
             view: View::open(db, &self.settings, rules).await?,
             setup: Setup::of(db).await?,
@@ -104,14 +104,20 @@ impl Move {
     }
 }
 
-/// Ends the [reading](Session::reading) of a command that keeps the list of protected rows.
-pub(crate) const LISTS: &str = " listing";
+/// The suffix of the [conversion ID](Session::conversion_id) of a command that maintains the list
+/// of protected rows.
+pub(crate) const PROTECTS_ROWS: &str = " listing";
 
 impl Session<'_> {
-    /// How this command reads the rows. A verification counts only for a `run` that reads alike.
-    pub(crate) fn reading(&self) -> String {
-        let lists = if self.setup == Setup::Current { LISTS } else { "" };
-        format!("{}{lists}", self.view.reading)
+    /// Identifies how this command converts rows. A verification counts only if `run` has the same
+    /// ID.
+    pub(crate) fn conversion_id(&self) -> String {
+        let lists = if self.setup == Setup::Current {
+            PROTECTS_ROWS
+        } else {
+            ""
+        };
+        format!("{}{lists}", self.view.conversion_id)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The file that describes a move.
+//! The settings of a move, usually in `move.toml`.
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU32};

@@ -1,8 +1,8 @@
-//! `settle`: ends the protection of a row, by taking the row or its account.
+//! `holdfast move settle`: reconciles a protected row with its account, and ends the protection.
 //!
-//! The command changes only the account, which stays restricted until it has all that it is to get.
-//! Lifting that restriction is a change like any other, so `run` puts the account back, in the
-//! order of the feed. The command can be killed and repeated at any point.
+//! The command changes only the account, which stays restricted until it has the row's data.
+//! Lifting that restriction is an ordinary change, so `run` then writes the account to the row, in
+//! the order of the feed. The command is idempotent, and can be killed at any point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -15,17 +15,17 @@ use holdfast_sinks::{Error, Trouble};
 use prost_types::Timestamp;
 
 use crate::importer::Importer;
-use crate::problems::{self, Open, Problem};
+use crate::problems::{self, OpenProblems, Problem};
 use crate::protected::Reason;
 use crate::released::Setup;
 use crate::session::{Session, require_run};
 use crate::state::{Phase, State};
 use crate::status::POSITION_LOST;
 use crate::view::User;
-use crate::withheld::{DELETED, RESTRICTION, has_restriction};
-use crate::{Attempt, Move, once, protected, queue, refusal};
+use crate::withheld::{SOURCE_DELETED, SOURCE_UNREADABLE, has_restriction};
+use crate::{Attempt, Move, protected, queue, refusal, without_retry};
 
-/// The side whose profile and identifiers both are to have.
+/// The side whose profile and identifiers win.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     /// The row in the source.
@@ -38,15 +38,15 @@ impl Move {
     /// Makes a protected row and its account equal. The bans, withdrawals and newest credentials of
     /// both stay. Returns the problem that the user still has. Needs [`run`](Self::run).
     pub async fn settle(&self, id: &str, keep: Side) -> Result<Option<Problem>, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let (db, state) = self.begin_step(&[]).await?;
             let session = self.session(&db).await?;
             self.require_target(&state).await?;
             require_run(&db).await?;
-            let ids = [session.view.spelled(id)];
+            let ids = [session.view.source_id(id)];
             let (mut row, reason) = Box::pin(session.row_to_settle(&ids[0], &state)).await?;
             let name = format!("{}/accounts/{}", self.realm, ids[0]);
-            let account = self.living_account(&name).await?;
+            let account = self.live_account(&name).await?;
             let has_identifier = row
                 .account
                 .as_ref()
@@ -58,21 +58,22 @@ impl Move {
                     hint,
                 ));
             }
-            Box::pin(self.take_bans(&account, &row)).await?;
-            Box::pin(self.take_withdrawals(&name, &row)).await?;
+            Box::pin(self.copy_bans(&account, &row)).await?;
+            Box::pin(self.copy_withdrawals(&name, &row)).await?;
             let secrets = row.secrets.take().unwrap_or_default();
-            // Otherwise the account has had them, and its owner has revoked those that it lacks.
+            // With an inherited restriction, the account already got the row's credentials. Its
+            // owner has revoked any that it lacks now.
             if reason != Reason::Inherited {
-                Box::pin(self.take_credentials(&name, secrets.credentials, keep)).await?;
+                Box::pin(self.copy_credentials(&name, secrets.credentials, keep)).await?;
             }
             if keep == Side::Row {
-                Box::pin(self.take_profile(&name, row)).await?;
+                Box::pin(self.copy_profile(&name, row)).await?;
             }
-            let account = self.living_account(&name).await?;
+            let account = self.live_account(&name).await?;
             let sql = "UPDATE holdfast_move.protected SET settled_revision = $2 WHERE user_id = $1";
             db.execute(sql, &[&ids[0], &account.revision.cast_signed()])
                 .await?;
-            for code in [DELETED, RESTRICTION]
+            for code in [SOURCE_DELETED, SOURCE_UNREADABLE]
                 .into_iter()
                 .filter(|code| has_restriction(&account, code))
             {
@@ -87,7 +88,7 @@ impl Move {
             // If both were equal, nothing was put back, and nothing was compared.
             queue::add(&db, &ids, true).await?;
             Box::pin(session.catch_up()).await?;
-            Ok(Open::of_user(&db, &self.settings.accept, &ids[0])
+            Ok(OpenProblems::of_user(&db, &self.settings.accept, &ids[0])
                 .await?
                 .first
                 .pop())
@@ -95,7 +96,7 @@ impl Move {
         .await
     }
 
-    async fn living_account(&self, name: &str) -> Attempt<v1::Account> {
+    async fn live_account(&self, name: &str) -> Attempt<v1::Account> {
         let request = v1::GetAccountRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -108,22 +109,22 @@ impl Move {
         account.filter(lives).ok_or_else(|| {
             refusal(
                 format!("{name} does not exist, or is deleted or merged"),
-                format!("undelete or unmerge it, or create it with --restriction {RESTRICTION}"),
+                format!("undelete or unmerge it, or create it with --restriction {SOURCE_UNREADABLE}"),
             )
         })
     }
 
-    /// Gives the account [`RESTRICTION`], and each ban of the row that outlasts its own.
-    async fn take_bans(&self, account: &v1::Account, row: &v1::ImportItem) -> Attempt<()> {
+    /// Gives the account [`SOURCE_UNREADABLE`], and each ban of the row that outlasts its own.
+    async fn copy_bans(&self, account: &v1::Account, row: &v1::ImportItem) -> Attempt<()> {
         let guard = v1::Restriction {
-            code: RESTRICTION.into(),
+            code: SOURCE_UNREADABLE.into(),
             ..Default::default()
         };
-        let end = |ban: &v1::Restriction| ban.expire_time.map_or((i64::MAX, 0), in_order);
+        let end = |ban: &v1::Restriction| ban.expire_time.map_or((i64::MAX, 0), sort_key);
         let of_row = row.account.iter().flat_map(|row| &row.restrictions);
         for ban in std::iter::once(&guard).chain(of_row) {
             let own = account.restrictions.iter().find(|own| own.code == ban.code);
-            if end(ban) <= own.map_or(in_order(SystemTime::now().into()), end) {
+            if end(ban) <= own.map_or(sort_key(SystemTime::now().into()), end) {
                 continue;
             }
             let request = v1::AddRestrictionRequest {
@@ -138,25 +139,25 @@ impl Move {
         Ok(())
     }
 
-    /// Records each withdrawal of the row, unless the account has a later decision. Even without a
-    /// grant it counts, because a merge may bring an older one.
-    async fn take_withdrawals(&self, name: &str, row: &v1::ImportItem) -> Attempt<()> {
+    /// Records each consent withdrawal of the row, unless the account has a later decision. It is
+    /// recorded even without a grant, because a merge may add an older grant.
+    async fn copy_withdrawals(&self, name: &str, row: &v1::ImportItem) -> Attempt<()> {
         let request = v1::ListConsentsRequest {
             name: name.to_owned(),
             ..Default::default()
         };
         let own = Box::pin(self.client.list_consents(request, &self.call)).await?;
         let own_times: BTreeMap<_, _> = (own.records.iter())
-            .map(|one| (&one.purpose, one.time.map(in_order)))
+            .map(|one| (&one.purpose, one.time.map(sort_key)))
             .collect();
         let of_row = row.secrets.iter().flat_map(|secrets| &secrets.consents);
         for purpose in BTreeSet::from_iter(of_row.clone().map(|one| &one.purpose)) {
             let decisions = of_row.clone().filter(|one| one.purpose == *purpose);
-            let Some(last) = decisions.max_by_key(|one| (one.time.map(in_order), !one.granted)) else {
+            let Some(last) = decisions.max_by_key(|one| (one.time.map(sort_key), !one.granted)) else {
                 continue;
             };
             let is_withdrawn = own_times.contains_key(purpose) && !own.granted_purposes.contains(purpose);
-            let is_outdated = last.time.map(in_order) < own_times.get(purpose).copied().flatten();
+            let is_outdated = last.time.map(sort_key) < own_times.get(purpose).copied().flatten();
             if last.granted || is_withdrawn || is_outdated {
                 continue;
             }
@@ -172,7 +173,7 @@ impl Move {
                 Err(error) if error.violations.iter().any(|one| one.field == "purpose") => {
                     return Err(refusal(
                         format!("the row has a withdrawal of the undeclared purpose {purpose:?}"),
-                        "the account stays restricted; declare it with `holdfast purpose set`, and repeat the command",
+                        "the account stays restricted; declare it with `holdfast purpose set`, and retry the command",
                     ));
                 }
                 recorded => recorded.map(drop)?,
@@ -181,9 +182,10 @@ impl Move {
         Ok(())
     }
 
-    /// Adds the row's credentials of each kind that the account lacks. The mirror has left it none,
-    /// so its own are newer. An import would skip what the mirror has revoked.
-    async fn take_credentials(&self, name: &str, of_row: Vec<v1::Credential>, keep: Side) -> Attempt<()> {
+    /// Adds the row's credentials of each kind that the account lacks. The mirror had revoked all,
+    /// so any that the account has are newer. An import cannot do this, because it skips revoked
+    /// secrets.
+    async fn copy_credentials(&self, name: &str, of_row: Vec<v1::Credential>, keep: Side) -> Attempt<()> {
         let request = v1::ListCredentialsRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -218,8 +220,8 @@ impl Move {
     }
 
     /// Gives the account the profile and the identifiers of the row.
-    async fn take_profile(&self, name: &str, mut row: v1::ImportItem) -> Attempt<()> {
-        let account = self.living_account(name).await?;
+    async fn copy_profile(&self, name: &str, mut row: v1::ImportItem) -> Attempt<()> {
+        let account = self.live_account(name).await?;
         (row.index, row.etag) = (1, account.etag);
         row.account.get_or_insert_default().restrictions = account.restrictions;
         let options = ImportOptions::new(&self.realm, new_request_id(), v1::ImportMode::Upsert);
@@ -231,7 +233,7 @@ impl Move {
                 ImportEvent::Result(result) => {
                     return Err(refusal(
                         format!("the account cannot take the row: {}", result.message),
-                        "the account stays restricted; mend the row, and repeat the command",
+                        "the account stays restricted; fix the row, and retry the command",
                     ));
                 }
             }
@@ -240,12 +242,12 @@ impl Move {
     }
 }
 
-fn in_order(time: Timestamp) -> (i64, i32) {
+fn sort_key(time: Timestamp) -> (i64, i32) {
     (time.seconds, time.nanos)
 }
 
 impl Session<'_> {
-    /// The row, if it is protected and all that it holds is known.
+    /// The row, if it is protected and can be converted completely.
     async fn row_to_settle(&self, id: &String, state: &State) -> Attempt<(v1::ImportItem, Reason)> {
         let Session { db, view, .. } = self;
         if self.setup != Setup::Current {
@@ -253,14 +255,14 @@ impl Session<'_> {
             return Err(refusal("the setup is that of an earlier release", hint));
         }
         if state.phase != Phase::Switched {
-            let hint = "while the source takes them, mend the row, and `run` copies it";
+            let hint = "while the source takes them, fix the row, and `run` copies it";
             return Err(refusal("Holdfast does not take the writes", hint));
         }
         if state.cursor.is_none() {
             return Err(refusal(POSITION_LOST, "nothing was changed"));
         }
         // `run` would restrict the account again for an undelete that it has not seen yet.
-        self.require_same_reading().await?;
+        self.require_same_conversion().await?;
         self.catch_up().await?;
         let Some(listed) = protected::among(db, std::slice::from_ref(id)).await?.remove(id) else {
             let hint = "`holdfast move status` lists the problems that remain";
@@ -269,16 +271,18 @@ impl Session<'_> {
                 hint,
             ));
         };
-        Box::pin(self.require_no_protected_part(id)).await?;
+        Box::pin(self.require_no_protected_merge(id)).await?;
         let users = view.users(db, &[id.clone()].into()).await?;
         if let User::Present(_) = users[id] {
             // A comparison would reject the row of a merged account, too.
-            self.of
-                .living_account(&format!("{}/accounts/{id}", self.of.realm))
+            self.migration
+                .live_account(&format!("{}/accounts/{id}", self.migration.realm))
                 .await?;
         }
-        let results = Importer::new(self.of, None).send(&users).await?;
-        let rejected = problems::of(&users, &results).pop().filter(Problem::is_unread);
+        let results = Importer::new(self.migration, None).send(&users).await?;
+        let rejected = problems::from_results(&users, &results)
+            .pop()
+            .filter(Problem::is_uncopied);
         let why = match (&users[id], rejected) {
             (_, Some(problem)) => problem.detail,
             (User::Present(row), _) if row.losses.is_empty() => return Ok((row.item.clone(), listed.reason)),
@@ -287,13 +291,14 @@ impl Session<'_> {
         };
         Err(refusal(
             format!("the row of the user {id:?} may have a ban that cannot be read: {why}"),
-            "mend the row, or clear its mark; this command's user passes the fence after \
+            "fix the row, or clear its soft-delete flag; this command's user bypasses the fence after \
              `SET holdfast_move.putting_back = on`",
         ))
     }
 
-    /// Fails if the account has taken over that of another protected row, whose ban it would lack.
-    async fn require_no_protected_part(&self, id: &String) -> Attempt<()> {
+    /// Fails if the account of another protected row is merged into this one, because that row's
+    /// ban would be lost.
+    async fn require_no_protected_merge(&self, id: &String) -> Attempt<()> {
         let sql = "SELECT user_id FROM holdfast_move.problems JOIN holdfast_move.protected USING (user_id)
                    WHERE user_id <> $1";
         let others: Vec<String> = self
@@ -304,11 +309,12 @@ impl Session<'_> {
             .map(|row| row.get(0))
             .collect();
         for merged in self.merged_among(&others).await? {
-            let line = Box::pin(self.line_from(format!("{}/accounts/{merged}", self.of.realm))).await?;
+            let line =
+                Box::pin(self.merge_chain(format!("{}/accounts/{merged}", self.migration.realm))).await?;
             if line
                 .accounts
                 .iter()
-                .any(|one| self.view.spelled(&one.account_id) == *id)
+                .any(|one| self.view.source_id(&one.account_id) == *id)
             {
                 return Err(refusal(
                     format!("the user {merged:?} is merged into this one, and its row is protected too"),

@@ -5,15 +5,15 @@ use holdfast_formats::providers::{self, Mapping};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use crate::ids::Verdict;
-use crate::view::{Columns, of_mapping};
-use crate::{Attempt, Move, catalog, once, told};
+use crate::ids::IdCheck;
+use crate::view::{Columns, mapping_error};
+use crate::{Attempt, Move, catalog, message_with_hint, without_retry};
 
 impl Move {
     /// The SQL for queue, triggers and fence. Changes nothing. Refuses triggers that would queue
     /// other IDs than the view has.
     pub async fn setup(&self) -> Result<String, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let db = self.connect().await?;
             let listed = catalog::listed(&db, &self.settings).await?;
             let names: Vec<&String> = listed.iter().map(|table| &table.name).collect();
@@ -25,16 +25,16 @@ impl Move {
             }
             match self.id_column(&db).await {
                 Ok(id_at) => {
-                    let verdict = Verdict::of(&db, &self.settings, id_at).await?;
-                    verdict.require_no_fault()?;
-                    for doubt in &verdict.doubts {
+                    let id_check = IdCheck::of(&db, &self.settings, id_at).await?;
+                    id_check.require_no_fault()?;
+                    for doubt in &id_check.warnings {
                         (self.notify)(&format!("warning: {doubt}"));
                     }
                 }
                 // The triggers may come before the view. No user is copied without this check.
                 Err(trouble) => (self.notify)(&format!(
                     "warning: only `run` will compare [tables] with the view's ID: {}",
-                    told(&trouble)
+                    message_with_hint(&trouble)
                 )),
             }
             let mover: String = db.query_one("SELECT quote_ident(session_user)", &[]).await?.get(0);
@@ -47,12 +47,12 @@ impl Move {
     async fn id_column(&self, db: &Client) -> Attempt<usize> {
         let columns = Columns::read(db, &self.settings).await?;
         let mapping = match self.settings.mapping.exists() {
-            true => Mapping::load(&self.settings.mapping).map_err(of_mapping)?,
+            true => Mapping::load(&self.settings.mapping).map_err(mapping_error)?,
             false => Mapping::default(),
         };
         // The realm's rules do not choose the column, and the cluster may not exist yet.
         let view = providers::View::new(&mapping, &columns.names, &v1::RealmConfig::default());
-        let id_at = view.map_err(of_mapping)?.id_column();
+        let id_at = view.map_err(mapping_error)?.id_column();
         Ok(id_at.ok_or_else(|| Error::invalid("no column is mapped to account_id"))?)
     }
 }

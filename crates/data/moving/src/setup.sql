@@ -10,9 +10,9 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
     move_id uuid NOT NULL DEFAULT gen_random_uuid(),
     target text,                      -- the cluster and the realm
     phase text NOT NULL DEFAULT 'mirroring',
-    epoch bigint NOT NULL DEFAULT 0,  -- rises with each phase, so that a late command changes nothing
-    deadline timestamptz,             -- when a switch or a return is given up
-    note text,                        -- why that happened, or what holds up `run`
+    epoch bigint NOT NULL DEFAULT 0,  -- incremented with each phase, so a stale command has no effect
+    deadline timestamptz,             -- when a switch or a return times out
+    note text,                        -- why it was aborted, or the last error of `run`
     copied bigint NOT NULL DEFAULT 0,
     copied_through text,
     copied_per_second float8,
@@ -20,7 +20,7 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
     reading text,                     -- the mapping and the rules that `run` uses, or the ID of a load
     readings bigint NOT NULL DEFAULT 0, -- how often they have changed
     verify_time timestamptz,
-    verified_with text,               -- hashes of all that the verification rests on
+    verified_with text,               -- hashes of everything that the verification depends on
     feed_cursor bytea,
     complete_time timestamptz         -- all earlier changes of Holdfast were put back
 );
@@ -28,8 +28,8 @@ CREATE TABLE IF NOT EXISTS holdfast_move.state (
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'holdfast_move.state'::regclass AND attname = 'witness') THEN
         ALTER TABLE holdfast_move.state
-            ADD witness text NOT NULL DEFAULT '',     -- the last change that both sides have had
-            ADD generation bigint NOT NULL DEFAULT 0; -- the last one of the realm's mirror
+            ADD witness text NOT NULL DEFAULT '',     -- the last replicated change
+            ADD generation bigint NOT NULL DEFAULT 0; -- the last known generation of the realm's mirror
     END IF;
     IF to_regclass('holdfast_move.protected') IS NULL THEN
         ALTER TABLE holdfast_move.state
@@ -68,10 +68,10 @@ CREATE INDEX IF NOT EXISTS problems_to_retry ON holdfast_move.problems (try_time
 DO $$ BEGIN
     IF to_regclass('holdfast_move.protected') IS NULL THEN
         ALTER TABLE holdfast_move.problems
-            ADD cause text,      -- if it is handled in its own way
+            ADD cause text,      -- set if the problem needs special handling
             ADD paths text[],    -- what differs
             ADD vanished bigint; -- how many users had vanished with this one
-        -- The rows that hold something which their accounts never got. No change is put back to them.
+        -- The rows that were never copied to their accounts. No change is put back to them.
         CREATE TABLE holdfast_move.protected (
             user_id text PRIMARY KEY,
             reason text NOT NULL DEFAULT 'marked', -- or 'unread', or 'inherited'
@@ -81,8 +81,8 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- A person who deletes the problem of a protected row allows `verify --repair` to overwrite the row,
--- once it is no longer marked as deleted.
+-- An operator who deletes the problem of a protected row allows `verify --repair` to overwrite the
+-- row, once it is no longer soft-deleted.
 CREATE OR REPLACE FUNCTION holdfast_move.unprotect() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -93,7 +93,7 @@ END $$;
 CREATE OR REPLACE TRIGGER unprotect AFTER DELETE ON holdfast_move.problems FOR EACH ROW
     WHEN (OLD.kind = 'unreadable' OR OLD.cause = 'passkey_taken') EXECUTE FUNCTION holdfast_move.unprotect();
 
--- Only `put_back` passes the fence. The trigger's argument is the user of `holdfast move`.
+-- Only `put_back` bypasses the fence. The trigger's argument is the user of `holdfast move`.
 CREATE OR REPLACE FUNCTION holdfast_move.fence() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -109,8 +109,8 @@ BEGIN
 END $$;
 
 -- Locks tables for a change of their triggers. A writer that holds one of them may wait for another.
--- So an attempt gives all back before that writer would see a deadlock, and the next one begins with
--- the table that it has waited for.
+-- So an attempt releases all its locks before that writer would see a deadlock. The next attempt
+-- begins with the table that has blocked it.
 CREATE OR REPLACE PROCEDURE holdfast_move.lock_all(tables regclass[], lock_mode text, attempts int)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '3s' AS $$
 DECLARE
@@ -118,7 +118,7 @@ DECLARE
     patience interval := least('300ms', current_setting('deadlock_timeout')::interval / 2);
     deadline timestamptz;
 BEGIN
-    -- This lock waits until autovacuum yields, and holds up no writer.
+    -- This lock waits until autovacuum yields, and blocks no writer.
     FOREACH one IN ARRAY tables LOOP
         EXECUTE format('LOCK %s IN SHARE UPDATE EXCLUSIVE MODE', one);
     END LOOP;
@@ -162,13 +162,13 @@ BEGIN
     END LOOP;
 END $$;
 
--- Those of the IDs that a table has, even if the view hides them. The user of `holdfast move` may
--- have no right to read the tables.
+-- The IDs for which some table has a row, even if the view hides them. The command's user may
+-- lack the privilege to read the tables.
 CREATE OR REPLACE FUNCTION holdfast_move.with_rows(ids text[]) RETURNS SETOF text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     one record;
-    -- An index serves only values of its own kind.
+    -- An index is used only if the values have the column's type.
     numbers bigint[] := ARRAY(SELECT id FROM unnest(ids) id
                               WHERE CASE WHEN id ~ '^-?[0-9]+$' THEN abs(id::numeric) < 2.0 ^ 63 END);
     uuids uuid[] := ARRAY(SELECT id FROM unnest(ids) id WHERE id ~ '^([0-9a-f]{{4}}-?){{7}}[0-9a-f]{{4}}$');

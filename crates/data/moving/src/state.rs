@@ -1,4 +1,4 @@
-//! The row in the source that says how far the move is.
+//! The row `holdfast_move.state`, which stores the phase and the progress of the move.
 
 use holdfast_sinks::{Error, Trouble};
 use serde::{Deserialize, Serialize};
@@ -8,8 +8,8 @@ use tokio_postgres::error::SqlState;
 use crate::encoding::Encoding;
 use crate::{Attempt, refusal};
 
-/// The fence cannot change. `by` follows the sentence.
-pub(crate) fn held_up(by: &str) -> Trouble {
+/// The error for a fence that could not get its table locks. `by` is appended to the message.
+pub(crate) fn fence_lock_timeout(by: &str) -> Trouble {
     Trouble::Passing(format!("a long transaction on the tables holds up the fence{by}"))
 }
 
@@ -17,17 +17,17 @@ pub(crate) fn held_up(by: &str) -> Trouble {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// The source does.
+    /// The source takes the writes, and the realm follows it.
     Mirroring,
-    /// Neither does. The queue is being emptied.
+    /// Neither side takes writes, while the queue is drained.
     Fenced,
     /// The realm has all changes, and is being opened.
     Opening,
-    /// The realm does.
+    /// The realm takes the writes, and the source follows it.
     Switched,
     /// The realm is being closed, and its last changes are put back.
     Closing,
-    /// The source does, after `back --force`. `run` has not reached the realm since.
+    /// The source takes the writes after `back --force`. `run` has not reached the realm since.
     Forced,
 }
 
@@ -54,8 +54,10 @@ pub(crate) struct State {
     pub(crate) copied_through: Option<String>,
     pub(crate) copied_per_second: Option<f64>,
     pub(crate) is_copied: bool,
-    pub(crate) reading: Option<String>,
-    pub(crate) readings: u64,
+    #[serde(rename = "reading")]
+    pub(crate) conversion_id: Option<String>,
+    #[serde(rename = "readings")]
+    pub(crate) conversion_changes: u64,
     pub(crate) verify_time: Option<String>,
     pub(crate) verified_with: Option<String>,
     /// `None`: the table lacks the column.
@@ -64,9 +66,9 @@ pub(crate) struct State {
     pub(crate) generation: Option<u64>,
     /// `None`: the table lacks the column.
     pub(crate) is_listed: Option<bool>,
-    /// `None` during a snapshot.
+    /// The source has all of Holdfast's changes before this time. `None` during a snapshot.
     pub(crate) complete_time: Option<String>,
-    /// `None`: it is not known what the source lacks. Empty: a snapshot is to begin.
+    /// The position in the change feed. `None`: it is lost. Empty: a snapshot must be read first.
     #[serde(skip)]
     pub(crate) cursor: Option<Vec<u8>>,
     #[serde(skip)]
@@ -98,16 +100,17 @@ impl State {
         format!("postgres-{}", self.move_id)
     }
 
-    /// Begins a phase, together with its fence and with this state's note and cursor. It is given
-    /// up after `seconds_max`. Fails for now if another phase has begun since the state was read.
+    /// Enters a phase, and in the same transaction sets the fence and stores this state's note and
+    /// cursor. The phase times out after `seconds_max`. Fails with a transient error if another
+    /// command has changed the phase since this state was read.
     pub(crate) async fn enter(&self, db: &Client, phase: Phase, seconds_max: Option<f64>) -> Attempt<()> {
         match self.try_enter(db, phase, seconds_max).await? {
             true => Ok(()),
-            false => Err(held_up("")),
+            false => Err(fence_lock_timeout("")),
         }
     }
 
-    /// The same, but returns `false` if a transaction holds up the fence.
+    /// Like [`enter`](Self::enter), but returns `false` if a transaction blocks the fence's locks.
     pub(crate) async fn try_enter(
         &self,
         db: &Client,
@@ -135,8 +138,8 @@ impl State {
         }
     }
 
-    /// Ends a switch or a return, so that the side that took the writes takes them again.
-    pub(crate) async fn give_up(mut self, db: &Client, why: String) -> Attempt<()> {
+    /// Aborts a switch or a return. The side that took the writes before takes them again.
+    pub(crate) async fn abort(mut self, db: &Client, why: String) -> Attempt<()> {
         self.note = Some(why);
         let phase = match self.phase {
             Phase::Fenced => Phase::Mirroring,
@@ -145,14 +148,14 @@ impl State {
         self.enter(db, phase, None).await
     }
 
-    /// Why a phase is given up at its deadline.
-    pub(crate) fn lateness(&self) -> String {
+    /// The message for a phase that has timed out.
+    pub(crate) fn timeout_reason(&self) -> String {
         let cause = self.note.as_deref().unwrap_or("try again when the lag is small");
         format!("the pause reached pause_seconds_max: {cause}")
     }
 }
 
-/// Stores what `status` shows as the last trouble.
+/// Stores the last error, which `status` shows.
 pub(crate) async fn note(db: &Client, text: &str) -> Attempt<()> {
     let sql = "UPDATE holdfast_move.state SET note = $1 WHERE note IS DISTINCT FROM $1";
     db.execute(sql, &[&Encoding::default().fit(db, text).await?])

@@ -1,4 +1,4 @@
-//! How far a move is, and what stands in the way of its next step.
+//! `holdfast move status`: the progress of a move, and what blocks its next step.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use holdfast_client::v1;
 use holdfast_sinks::Error;
 use serde::Serialize;
 
-use crate::problems::{Facts, Open, Problem};
+use crate::problems::{Facts, OpenProblems, Problem};
 use crate::session::{Session, is_running};
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, catalog, once, realm, timeline, told};
+use crate::{Attempt, Move, catalog, message_with_hint, realm, timeline, without_retry};
 
-pub(crate) const POSITION_LOST: &str = "the source has lost its place in Holdfast's changes; `holdfast move verify` \
+pub(crate) const POSITION_LOST: &str = "the source has lost its position in Holdfast's change feed; `holdfast move verify` \
      names the users that differ, and with --repair it overwrites their rows; if the rows are newer, as after a \
      start of Holdfast from an older disk, keep them with `holdfast move back --force`";
 
@@ -20,9 +20,9 @@ pub(crate) const POSITION_LOST: &str = "the source has lost its place in Holdfas
 pub struct Status {
     /// Which side takes the writes.
     pub phase: Phase,
-    /// Whether the source refuses writes despite the phase, because a standby has taken over.
+    /// Whether the source refuses writes despite the phase, because a standby was promoted.
     pub awaits_run: bool,
-    /// Whether the fence is not as the phase says. Then both sides take writes, or neither does.
+    /// Whether the fence does not match the phase. Then both sides take writes, or neither does.
     pub has_wrong_fence: bool,
     /// Whether `run` is connected to the source.
     pub running: bool,
@@ -36,7 +36,7 @@ pub struct Status {
     pub seconds_left: Option<u64>,
     /// Entries in the queue.
     pub queued: u64,
-    /// The age of the oldest one.
+    /// The age of the oldest entry in the queue.
     pub lag_seconds: f64,
     /// After the switch: the source has all changes before this time.
     pub complete_time: Option<String>,
@@ -44,20 +44,20 @@ pub struct Status {
     pub verify_time: Option<String>,
     /// Problems that are not accepted.
     pub open_problems: u64,
-    /// Problems that are.
+    /// Problems that are accepted.
     pub accepted_problems: u64,
-    /// The first open ones.
+    /// The first open problems.
     pub problems: Vec<Problem>,
     /// What else prevents the next step, and what to do.
     pub obstacles: Vec<String>,
-    /// The last trouble of `run`, or why a step was given up. It may be over.
+    /// The last error of `run`, or why a step was aborted. It may have been resolved since.
     pub last_trouble: Option<String>,
 }
 
 impl Move {
     /// Reads the state. A cluster that does not answer is one of the obstacles.
     pub async fn status(&self) -> Result<Status, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let db = self.connect().await?;
             let state = State::read(&db).await?;
             let mut users = state.copied;
@@ -72,10 +72,10 @@ impl Move {
                     None => Ok(vec!["the copy has not begun; start `holdfast move run`".to_owned()]),
                 }
             };
-            let mut obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![told(&trouble)]);
+            let mut obstacles = Box::pin(obstacles).await.unwrap_or_else(|trouble| vec![message_with_hint(&trouble)]);
             // This fails if a table is gone, which is an obstacle already.
             let fence_fault = self.fence_fault(&db, &state).await.unwrap_or_else(|trouble| {
-                obstacles.extend(Some(told(&trouble)).filter(|why| !obstacles.contains(why)));
+                obstacles.extend(Some(message_with_hint(&trouble)).filter(|why| !obstacles.contains(why)));
                 None
             });
             obstacles.splice(..0, fence_fault.clone());
@@ -86,7 +86,7 @@ impl Move {
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
                        FROM holdfast_move.queue");
             let counts = db.query_one(&sql, &[&self.settings.accept]).await?;
-            let open = Open::read(&db, &self.settings.accept).await?;
+            let open = OpenProblems::read(&db, &self.settings.accept).await?;
             let rate = state.copied_per_second.filter(|_| users > state.copied);
             Ok(Status {
                 phase: state.phase,
@@ -113,12 +113,17 @@ impl Move {
 }
 
 impl Session<'_> {
-    /// Hashes of all that a verification rests on, by their names in messages.
-    pub(crate) async fn foundations(&self) -> Attempt<BTreeMap<String, String>> {
-        let mut all = catalog::foundations(self.db, &self.of.settings).await?;
+    /// Hashes of everything that a verification depends on. The keys appear in messages and are
+    /// stored, so they must not change.
+    pub(crate) async fn fingerprints(&self) -> Attempt<BTreeMap<String, String>> {
+        let mut all = catalog::fingerprints(self.db, &self.migration.settings).await?;
         all.insert(
             "the mapping or a rule of the realm".to_owned(),
-            format!("{} {}", self.view.reading, State::read(self.db).await?.readings),
+            format!(
+                "{} {}",
+                self.view.conversion_id,
+                State::read(self.db).await?.conversion_changes
+            ),
         );
         for fact in all.values_mut() {
             *fact = blake3::hash(fact.as_bytes()).to_string();
@@ -126,21 +131,22 @@ impl Session<'_> {
         Ok(all)
     }
 
-    /// Why the last verification does not hold, if it does not.
-    pub(crate) async fn voided(&self, state: &State) -> Attempt<Option<String>> {
-        // After the switch, a standby that lacks rows also has the cursor from before them.
+    /// Why the last verification is no longer valid, or `None` if it is valid.
+    pub(crate) async fn why_unverified(&self, state: &State) -> Attempt<Option<String>> {
+        // After the switch, a failover is harmless: a standby that lacks rows also has the earlier
+        // cursor.
         let harmless = matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE);
-        Ok(voided(
+        Ok(why_unverified(
             state.verified_with.as_deref(),
-            &self.foundations().await?,
+            &self.fingerprints().await?,
             harmless,
         ))
     }
 
     /// What prevents the next step, apart from the problems of single users.
     pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> Attempt<Vec<String>> {
-        let mut all = catalog::unlisted(self.db, &self.of.settings).await?;
-        all.extend(catalog::unwatched(self.db, &self.of.settings).await?);
+        let mut all = catalog::unlisted_tables(self.db, &self.migration.settings).await?;
+        all.extend(catalog::missing_triggers(self.db, &self.migration.settings).await?);
         let obstacle =
             match (state.phase, realm::is_switched(realm)) {
                 (_, true) if timeline::refuses_writes(self.db).await? => {
@@ -156,15 +162,15 @@ impl Session<'_> {
                 }
                 (Phase::Opening | Phase::Closing, _) => return Ok(all),
                 (Phase::Switched, true) => {
-                    all.extend(self.voided(state).await?.map(|why| {
+                    all.extend(self.why_unverified(state).await?.map(|why| {
                         format!("`back` will verify first and `finish` will refuse, because {why}")
                     }));
                     return Ok(all);
                 }
                 _ if !state.is_copied => "the copy is not complete; let `holdfast move run` go on",
                 _ => {
-                    all.extend(catalog::unseen_standbys(self.db).await?);
-                    all.extend(self.voided(state).await?);
+                    all.extend(catalog::unknown_standbys(self.db).await?);
+                    all.extend(self.why_unverified(state).await?);
                     return Ok(all);
                 }
             };
@@ -173,8 +179,8 @@ impl Session<'_> {
     }
 }
 
-/// Why a verification does not hold, if it does not. The foundation `harmless` may have changed.
-pub(crate) fn voided(
+/// Why a verification is no longer valid, or `None`. The fingerprint `harmless` may have changed.
+pub(crate) fn why_unverified(
     verified_with: Option<&str>,
     now: &BTreeMap<String, String>,
     harmless: Option<&str>,

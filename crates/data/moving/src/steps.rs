@@ -1,5 +1,5 @@
-//! `switch`, `back` and `finish`. The first two begin a phase, and `run` does the rest. So the
-//! pause ends even if they are killed.
+//! The commands `switch`, `back` and `finish`. The first two only enter a phase, and `run` does the
+//! rest. So the write pause ends even if they are killed.
 
 use std::time::Duration;
 
@@ -9,11 +9,13 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use crate::session::{Lock, require_run};
-use crate::state::{Phase, State, held_up};
+use crate::state::{Phase, State, fence_lock_timeout};
 use crate::status::POSITION_LOST;
-use crate::{Attempt, Move, POLL, catalog, merged, once, problems, realm, refusal, restrictions, timeline};
+use crate::{
+    Attempt, Move, POLL, catalog, merged, problems, realm, refusal, restrictions, timeline, without_retry,
+};
 
-const VERIFIES_FIRST: &str = "the verification is void, so all users are compared first";
+const VERIFIES_FIRST: &str = "the verification is no longer valid, so all users are compared first";
 const MAY_BE_NEWER: &str = "the realm may have changes that the source lacks";
 const VERIFY_FIRST: &str = "start `holdfast move run`, and verify";
 
@@ -22,7 +24,7 @@ impl Move {
     /// long it has waited for the pause to end, or `None` if there was nothing to do.
     /// Needs [`run`](Self::run).
     pub async fn switch(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
             // This comes first, because it names the cause if `run` has refused the view.
             let session = self.session(&db).await?;
@@ -36,9 +38,9 @@ impl Move {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));
                     }
                     Box::pin(session.try_put_back()).await?;
-                    merged::refuse_acceptance(&db).await?;
+                    merged::withdraw_acceptance(&db).await?;
                     session
-                        .lasting_problems(&self.settings.accept)
+                        .persistent_problems(&self.settings.accept)
                         .await?
                         .require_none()?;
                     Phase::Fenced
@@ -60,10 +62,10 @@ impl Move {
         .await
     }
 
-    /// Makes the source take the writes again, after a new verification if the last is void.
+    /// Makes the source take the writes again. Verifies first if the last verification is invalid.
     /// Otherwise like [`switch`](Self::switch).
     pub async fn back(&self, accept: &[String]) -> Result<Option<Duration>, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let (db, state) = self.begin_step(accept).await?;
             self.require_target(&state)
                 .await
@@ -82,13 +84,13 @@ impl Move {
                 }
                 Phase::Switched if state.cursor.is_some() => {
                     let session = self.session(&db).await?;
-                    if session.voided(&state).await?.is_some() {
+                    if session.why_unverified(&state).await?.is_some() {
                         (self.notify)(VERIFIES_FIRST);
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
-                    merged::refuse_acceptance(&db).await?;
+                    merged::withdraw_acceptance(&db).await?;
                     session
-                        .lasting_problems(&self.settings.accept)
+                        .persistent_problems(&self.settings.accept)
                         .await?
                         .require_none()?;
                     Box::pin(session.warn_of_replaced_bans()).await?;
@@ -106,21 +108,21 @@ impl Move {
         .await
     }
 
-    /// Removes what the setup has made. After a switch, the fence stays and the realm's mirror
-    /// ends. With `abandon`, the source must take the writes, and the realm stays closed.
+    /// Removes the objects of the setup. After a switch, the fence stays, and the realm stops being
+    /// a mirror. With `abandon`, the source must be taking the writes, and the realm stays closed.
     /// Accepts the problems of the users in `accept`.
     pub async fn finish(&self, abandon: bool, accept: &[String]) -> Result<(), Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let (db, _) = self.begin_step(accept).await?;
             Lock::Run.take(&db).await?;
             let state = State::read(&db).await?;
             self.require_target(&state).await?;
             let realm = self.get_realm().await?;
-            let is_switched = realm::is_of(&realm, &state) && realm::is_switched(&realm);
+            let is_switched = realm::is_mirror_of(&realm, &state) && realm::is_switched(&realm);
             if timeline::is_new(&db).await? {
                 Box::pin(self.require_not_finished(&state, &realm)).await?;
                 if state.phase != Phase::Switched {
-                    let why = "a standby has taken over, and may have missed a switch";
+                    let why = "a standby was promoted, and may have missed a switch";
                     return Err(refusal(why, "start `holdfast move run` first"));
                 }
             }
@@ -163,7 +165,7 @@ impl Move {
         .await
     }
 
-    /// Fails if the realm may be alone with a change, as after a forced return.
+    /// Fails if the realm may have a change that the source lacks, as after a forced return.
     async fn require_nothing_newer(&self, db: &Client, state: &State) -> Attempt<()> {
         if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
             return Err(refusal(MAY_BE_NEWER, VERIFY_FIRST));
@@ -171,17 +173,17 @@ impl Move {
         if state.target.is_some() {
             Box::pin(self.unchecked_session(db).await?.find_purged()).await?;
         }
-        problems::Open::differences(db).await?.require_none()
+        problems::OpenProblems::differences(db).await?.require_none()
     }
 
-    /// Does the work of `run` until the source has all changes so far, since one may be an erasure.
-    /// Fails if a problem stays open.
+    /// Replicates all changes so far to the source, because one may be an erasure. Fails if a
+    /// problem stays open.
     async fn drain(&self, db: &Client, state: &State) -> Attempt<()> {
-        // This connection sees only what the other has committed.
+        // The observer needs its own connection, so that it sees only committed work.
         let other = self.connect().await?;
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
-        // The observer may be done before the worker has looked.
-        worker.check_witness(state).await?;
+        // The observer may finish before the worker has made this check itself.
+        worker.require_no_rewind(state).await?;
         // The rows are given up, so it does no harm that one bans its user for too long.
         let accept = [&self.settings.accept[..], &[restrictions::EXPIRE_TIME.to_owned()]].concat();
         let open = tokio::select! {
@@ -190,15 +192,15 @@ impl Move {
                 ended?;
                 return Err(Trouble::Passing("the move has changed meanwhile".to_owned()));
             }
-            open = observer.lasting_problems(&accept) => open?,
+            open = observer.persistent_problems(&accept) => open?,
         };
         db.batch_execute("ROLLBACK").await?;
         if State::read(db).await?.cursor.is_none() {
             return Err(refusal(POSITION_LOST, "nothing was changed"));
         }
         open.require_none()?;
-        // A write that has passed the triggers, such as a ban, would be lost with the old tables.
-        match observer.voided(&State::read(db).await?).await? {
+        // A write that bypassed the triggers, such as a ban, would be lost with the old tables.
+        match observer.why_unverified(&State::read(db).await?).await? {
             Some(why) => Err(refusal(
                 why,
                 "that needs `holdfast move run`; the move is not over",
@@ -217,8 +219,8 @@ impl Move {
         Ok((db, state))
     }
 
-    /// Begins a phase. While open transactions hold up the fence, it tries again, and lets the
-    /// other writers work in between. Returns how long the last attempt took.
+    /// Enters a phase. While open transactions block the fence's locks, it retries, and lets other
+    /// writers proceed in between. Returns how long the last attempt took.
     pub(crate) async fn enter(&self, db: &Client, mut state: State, phase: Phase) -> Attempt<Duration> {
         let seconds_max = self.settings.pause_seconds_max();
         let first = Instant::now();
@@ -232,7 +234,7 @@ impl Move {
                         && State::read(db).await?.epoch == state.epoch => {}
                 Ok(false) => {
                     let writer = catalog::oldest_writer(db, &self.settings).await?;
-                    return Err(held_up(&format!(" ({writer})")));
+                    return Err(fence_lock_timeout(&format!(" ({writer})")));
                 }
                 Err(trouble) => return Err(trouble),
             }
@@ -242,8 +244,8 @@ impl Move {
 
     /// Waits until one side takes the writes, and fails unless that is the `goal`.
     ///
-    /// It lifts an overdue fence if it has raised that itself, in the epoch `own`. Any other may be
-    /// that of a standby which has missed the rest of a switch.
+    /// It lifts a timed-out fence only if this command has enabled it, in the epoch `own`. Any
+    /// other fence may be that of a promoted standby which has missed the rest of a switch.
     async fn wait_for(&self, db: &Client, goal: Phase, own: Option<i64>) -> Attempt<Duration> {
         let began = Instant::now();
         loop {
@@ -251,19 +253,19 @@ impl Move {
             match state.phase {
                 phase if phase == goal => match self.fence_fault(db, &state).await? {
                     None => return Ok(began.elapsed()),
-                    // `run` looks at the fence every second.
+                    // `run` repairs the fence within a second.
                     Some(_) if began.elapsed() < Duration::from_secs(10) => {}
                     Some(fault) => return Err(refusal(fault, "see `holdfast move status`")),
                 },
                 Phase::Mirroring | Phase::Switched => {
-                    let why = state.note.unwrap_or_else(|| "the step was given up".to_owned());
+                    let why = state.note.unwrap_or_else(|| "the step was aborted".to_owned());
                     return Err(refusal(why, "the same side as before takes the writes"));
                 }
                 Phase::Fenced if own == Some(state.epoch) && state.is_overdue => {
-                    let why = state.lateness();
-                    match state.give_up(db, why.clone()).await {
+                    let why = state.timeout_reason();
+                    match state.abort(db, why.clone()).await {
                         Ok(()) => return Err(refusal(why, "the source takes the writes again")),
-                        // `run` may have been faster. The next look shows that.
+                        // `run` may have changed the phase first. The next poll shows that.
                         Err(Trouble::Passing(_)) => {}
                         Err(lasting) => return Err(lasting),
                     }

@@ -6,21 +6,21 @@
 
 use tokio_postgres::Client;
 
-use crate::{Attempt, refusal, told};
+use crate::{Attempt, message_with_hint, refusal};
 
 pub(crate) const REFUSES: &str =
     "after a failover, the source refuses writes until `holdfast move run` reaches both sides";
 
 const IS_NEW: &str = "admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
-/// Fails if the server does not tell its place in its log. Each write would then fail.
+/// Fails if the functions for the WAL position are unavailable. The triggers would fail each write.
 pub(crate) async fn require_functions(db: &Client) -> Attempt<()> {
     let sql = "SELECT pg_walfile_name(pg_current_wal_lsn()), pg_current_wal_flush_lsn()";
     db.batch_execute(sql).await.map_err(|error| {
         refusal(
             format!(
-                "the triggers and the switch need the server's place in its log ({})",
-                told(&error.into())
+                "the triggers and the switch need the server's WAL position ({})",
+                message_with_hint(&error.into())
             ),
             "a managed service may need a grant, or wal_level = logical",
         )
@@ -33,7 +33,7 @@ pub(crate) async fn admit(db: &Client) -> Attempt<()> {
     Ok(db.batch_execute(sql).await?)
 }
 
-/// Whether a standby has taken over since the realm was last closed.
+/// Whether a standby has been promoted since the realm was last closed.
 pub(crate) async fn is_new(db: &Client) -> Attempt<bool> {
     let sql = format!("SELECT {IS_NEW} FROM holdfast_move.timeline");
     Ok(db.query_one(&sql, &[]).await?.get(0))

@@ -1,7 +1,8 @@
 //! Compares all rows with their accounts, and looks for accounts without a row.
 //!
-//! Rows change during the comparison, so a difference may be temporary. Its user is queued, and
-//! `run` compares that user again. A difference that outlasts the changes on their way is real.
+//! Rows change during the comparison, so a difference may be transient. Its user is queued, and
+//! `run` compares that user again. A difference that remains after replication has caught up is
+//! real.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,12 @@ use holdfast_sinks::Error;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::problems::{self, Open, Problem};
+use crate::problems::{self, OpenProblems, Problem};
 use crate::released::Setup;
 use crate::run::has_reached;
 use crate::session::{Session, require_run};
 use crate::state::{Phase, State};
-use crate::{Attempt, Move, POLL, Progress, once, queue, refusal, status};
+use crate::{Attempt, Move, POLL, Progress, queue, refusal, status, without_retry};
 
 /// How long `run` may take to notice a new mapping.
 const NOTICE_SECONDS: u64 = 10;
@@ -26,11 +27,11 @@ const NOTICE_SECONDS: u64 = 10;
 pub struct Verified {
     /// The users in the view.
     pub users: u64,
-    /// Those that differed at first, and were compared again or repaired.
+    /// The users that differed at first, and were compared again or repaired.
     pub doubted: u64,
     /// Problems that are not accepted.
     pub open_problems: u64,
-    /// The first of them.
+    /// The first open problems.
     pub problems: Vec<Problem>,
 }
 
@@ -38,14 +39,14 @@ impl Move {
     /// Waits for the copy, and compares both sides. With `repair`, the side that takes the writes
     /// overwrites the other where they differ. Needs [`run`](Self::run).
     pub async fn verify(&self, repair: bool, progress: Progress<'_>) -> Result<Verified, Error> {
-        once(Box::pin(async {
+        without_retry(Box::pin(async {
             let db = self.connect().await?;
             let session = self.session(&db).await?;
             let state = session.copied(progress).await?;
             self.require_target(&state).await?;
             self.own_realm(&state).await?;
-            session.require_same_reading().await?;
-            let before = session.foundations().await?;
+            session.require_same_conversion().await?;
+            let before = session.fingerprints().await?;
             let before = serde_json::json!(before).to_string();
             if repair {
                 let snapshot =
@@ -55,21 +56,21 @@ impl Move {
             }
             session.catch_up().await?;
             let State { epoch, phase, .. } = State::read(&db).await?;
-            let lists_in = (session.setup == Setup::Current && phase == Phase::Mirroring).then_some(epoch);
+            let listing_epoch = (session.setup == Setup::Current && phase == Phase::Mirroring).then_some(epoch);
             queue::add_problems(&db, !repair).await?;
             let (rows, accounts) = (
-                session.compare_rows(repair, lists_in, progress),
-                session.find_rowless(repair),
+                session.compare_rows(repair, listing_epoch, progress),
+                session.queue_accounts_without_rows(repair),
             );
             let ((users, differing), rowless) = futures::try_join!(Box::pin(rows), Box::pin(accounts))?;
-            if let Some(epoch) = lists_in {
+            if let Some(epoch) = listing_epoch {
                 Box::pin(session.protect_hidden(epoch)).await?;
             }
-            let open = session.lasting_problems(&self.settings.accept).await?;
-            let after = self.session(&db).await?.foundations().await?;
+            let open = session.persistent_problems(&self.settings.accept).await?;
+            let after = self.session(&db).await?.fingerprints().await?;
             let sql =
                 "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now(), note = NULL WHERE epoch = $1";
-            if let Some(why) = status::voided(Some(&before), &after, None) {
+            if let Some(why) = status::why_unverified(Some(&before), &after, None) {
                 return Err(refusal(why, "change nothing else until it ends"));
             }
             if db.execute(sql, &[&epoch, &before]).await? == 0 {
@@ -97,14 +98,15 @@ struct Waiting<'s> {
 }
 
 impl Waiting<'_> {
-    /// Fails if `run` has ended. If it takes long, says what may hold it up.
+    /// Sleeps for one polling interval, and fails if `run` has exited. After five seconds, it
+    /// prints the last error of `run`.
     async fn pause(&mut self) -> Attempt<()> {
-        let Session { db, of, .. } = self.session;
+        let Session { db, migration, .. } = self.session;
         if self.began.elapsed().as_secs() >= 5
             && let Some(note) = State::read(db).await?.note
             && self.shown.as_ref() != Some(&note)
         {
-            (of.notify)(&format!("waiting for `run`, whose last trouble was: {note}"));
+            (migration.notify)(&format!("waiting for `run`, whose last error was: {note}"));
             self.shown = Some(note);
         }
         tokio::time::sleep(POLL).await;
@@ -127,10 +129,10 @@ impl Session<'_> {
         }
     }
 
-    /// With another mapping, `run` would dismiss each doubt.
-    pub(crate) async fn require_same_reading(&self) -> Attempt<()> {
+    /// Fails if `run` uses another mapping, because it would dismiss the differences found here.
+    pub(crate) async fn require_same_conversion(&self) -> Attempt<()> {
         let began = Instant::now();
-        while State::read(self.db).await?.reading != Some(self.reading()) {
+        while State::read(self.db).await?.conversion_id != Some(self.conversion_id()) {
             if began.elapsed().as_secs() >= NOTICE_SECONDS {
                 return Err(refusal(
                     "`holdfast move run` uses another mapping, or is of another release",
@@ -142,7 +144,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Waits until `run` has handled the changes so far, of either side.
+    /// Waits until `run` has replicated all changes made so far, in either direction.
     pub(crate) async fn catch_up(&self) -> Attempt<()> {
         let mut waiting = Waiting {
             session: self,
@@ -150,7 +152,7 @@ impl Session<'_> {
             shown: None,
         };
         if State::read(self.db).await?.cursor.is_some() {
-            let goal = self.of.end_of_feed().await?.cursor;
+            let goal = self.migration.end_of_feed().await?.cursor;
             let (mut last, mut repeats) = (Vec::new(), 0);
             while let Some(cursor) = State::read(self.db).await?.cursor
                 && !has_reached(&cursor, &goal)
@@ -158,7 +160,7 @@ impl Session<'_> {
                 repeats = if cursor == last { repeats + 1 } else { 0 };
                 // Without changes, the cursor moves only every few seconds.
                 if repeats == 4 {
-                    let next = self.of.watch(Some(&cursor)).await?.next().await?;
+                    let next = self.migration.watch(Some(&cursor)).await?.next().await?;
                     if next.changes.is_empty() && has_reached(&next.cursor, &goal) {
                         break;
                     }
@@ -178,32 +180,35 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The open problems that no change on its way solves.
-    pub(crate) async fn lasting_problems(&self, accept: &[String]) -> Attempt<Open> {
+    /// The open problems that remain after replication has caught up.
+    pub(crate) async fn persistent_problems(&self, accept: &[String]) -> Attempt<OpenProblems> {
         Box::pin(self.find_purged()).await?;
-        Box::pin(Open::lasting(self.db, accept, async || self.catch_up().await)).await
+        Box::pin(OpenProblems::lasting(self.db, accept, async || {
+            self.catch_up().await
+        }))
+        .await
     }
 
-    /// Returns the number of users, and of those that it has queued. With the epoch `lists_in`, it
-    /// also lists the rows that must be protected.
+    /// Compares all rows, and queues the users that differ. Returns the numbers of all users and of
+    /// those queued. With a `listing_epoch`, it also lists the rows that must be protected.
     async fn compare_rows(
         &self,
         repair: bool,
-        lists_in: Option<i64>,
+        listing_epoch: Option<i64>,
         progress: Progress<'_>,
     ) -> Attempt<(u64, u64)> {
         let Session { db, view, .. } = self;
         self.require_ids().await?;
         let estimate = view.estimate(db).await?;
         let (mut users, mut doubted) = (0, 0);
-        let for_doubts = self.of.connect().await?;
+        let queue_db = self.migration.connect().await?;
         let mut pages = self.compared_pages();
         while let Some((page, results)) = pages.try_next().await? {
-            let found = problems::of(&page, &results);
+            let found = problems::from_results(&page, &results);
             let ids: Vec<String> = found.into_iter().map(|problem| problem.user_id).collect();
-            queue::add(&for_doubts, &ids, !repair).await?;
-            if let Some(epoch) = lists_in {
-                Box::pin(self.protect_page(&for_doubts, &page, epoch)).await?;
+            queue::add(&queue_db, &ids, !repair).await?;
+            if let Some(epoch) = listing_epoch {
+                Box::pin(self.protect_page(&queue_db, &page, epoch)).await?;
             }
             users += page.len() as u64;
             doubted += ids.len() as u64;
@@ -213,13 +218,13 @@ impl Session<'_> {
     }
 
     /// Queues the accounts that have no row, and returns their number.
-    async fn find_rowless(&self, repair: bool) -> Attempt<u64> {
+    async fn queue_accounts_without_rows(&self, repair: bool) -> Attempt<u64> {
         let Session { db, view, .. } = self;
         let states = [v1::AccountState::Active, v1::AccountState::Suspended];
         let (mut count, mut next) = (0, Some(String::new()));
         while let Some(token) = next {
             let (ids, later) = self.account_ids(&states, token).await?;
-            let rowless = Vec::from_iter(view.lacking(db, ids.into_keys().collect()).await?);
+            let rowless = Vec::from_iter(view.without_rows(db, ids.into_keys().collect()).await?);
             queue::add(db, &rowless, !repair).await?;
             count += rowless.len() as u64;
             next = later;
@@ -233,9 +238,9 @@ impl Session<'_> {
         states: &[v1::AccountState],
         page_token: String,
     ) -> Attempt<(BTreeMap<String, v1::AccountState>, Option<String>)> {
-        let Session { view, of, .. } = self;
+        let Session { view, migration, .. } = self;
         let request = v1::ListAccountsRequest {
-            parent: of.realm.clone(),
+            parent: migration.realm.clone(),
             page_size: 1_000,
             page_token,
             states: states.iter().copied().map(i32::from).collect(),
@@ -244,16 +249,16 @@ impl Session<'_> {
             }),
             ..v1::ListAccountsRequest::default()
         };
-        let page = of.client.list_accounts(request, &of.call).await?;
+        let page = migration.client.list_accounts(request, &migration.call).await?;
         let ids = page
             .accounts
             .iter()
-            .map(|one| (view.spelled(&one.account_id), one.state()));
+            .map(|one| (view.source_id(&one.account_id), one.state()));
         let next = Some(page.next_page_token).filter(|token| !token.is_empty());
         Ok((ids.collect(), next))
     }
 
-    /// Refuses a view with users whom the triggers cannot name.
+    /// Refuses a view whose IDs are NULL or computed, because the triggers could not queue them.
     pub(crate) async fn require_ids(&self) -> Attempt<()> {
         let (view, id) = (&self.view.name, &self.view.id);
         let nameless = format!("SELECT EXISTS (SELECT FROM {view} WHERE {id} IS NULL)");
@@ -263,7 +268,8 @@ impl Session<'_> {
                 "leave them out, or give them IDs",
             ));
         }
-        // Even a cast can change an ID. The plan shows it to a user who may not read the tables.
+        // Even a cast can change an ID. `EXPLAIN` reveals it without the privilege to read the
+        // tables.
         let plan = self
             .db
             .query(&format!("EXPLAIN (VERBOSE) SELECT {id} FROM {view}"), &[])

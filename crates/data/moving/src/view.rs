@@ -1,4 +1,4 @@
-//! Reads users from the team's view.
+//! Reads users from the operator's view, and converts them to import items.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use tokio_postgres::{Client, Row};
 
 use crate::problems::Cause;
 use crate::settings::Settings;
-use crate::{Attempt, state_of_value, without_values};
+use crate::{Attempt, data_error_state, redacted};
 
 /// How many users are read at once. The command holds a few such pages.
 pub(crate) const PAGE: u32 = 2_000;
 
-/// If the view fails for this many first users, the fault is not in their values.
-const CONTROLS: u32 = 20;
+/// If the view fails for all of this many first users, the view is at fault, and not their data.
+const SAMPLE_USERS: u32 = 20;
 
 /// The rows that could be read, and the SQLSTATE of each other user.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Their number.
+    /// The number of users, including those that could not be read.
     pub fn count(&self) -> u64 {
         (self.read.len() + self.failed.len()) as u64
     }
@@ -39,10 +39,10 @@ impl Rows {
 pub(crate) enum User {
     Present(Box<Converted>),
     Absent {
-        /// Whether a row remains, which is marked as deleted.
+        /// Whether a soft-deleted row remains.
         has_row: bool,
     },
-    /// With the reason.
+    /// The row cannot be converted, for this reason.
     Unreadable(String, Option<Cause>),
 }
 
@@ -51,7 +51,7 @@ impl User {
         !matches!(self, User::Absent { has_row: false })
     }
 
-    pub(crate) fn is_marked(&self) -> bool {
+    pub(crate) fn is_soft_deleted(&self) -> bool {
         matches!(self, User::Absent { has_row: true })
     }
 
@@ -77,11 +77,12 @@ pub(crate) type Users = BTreeMap<String, User>;
 #[derive(Default)]
 pub(crate) struct Page {
     pub(crate) users: Users,
-    /// The last ID of a full page. Any other page is the last, or sign-ups would add pages forever.
+    /// The last ID of a full page. A shorter page ends the scan, or sign-ups could prolong it
+    /// forever.
     pub(crate) last: Option<String>,
 }
 
-/// Makes users of rows.
+/// Converts rows to users.
 pub(crate) struct Converter {
     columns: providers::View,
     id_at: usize,
@@ -90,8 +91,9 @@ pub(crate) struct Converter {
 pub(crate) struct View {
     pub(crate) mapping: Mapping,
     pub(crate) converter: Arc<Converter>,
-    /// Changes if the same row would become another account.
-    pub(crate) reading: String,
+    /// Identifies the mapping and the realm's rules. It changes if a row would be converted
+    /// differently.
+    pub(crate) conversion_id: String,
     /// Quoted, like `id`.
     pub(crate) name: String,
     pub(crate) id: String,
@@ -106,15 +108,15 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-pub(crate) fn of_mapping(error: holdfast_formats::Error) -> Error {
+pub(crate) fn mapping_error(error: holdfast_formats::Error) -> Error {
     let usual = "edit the mapping file, or let `holdfast move check` write it if there is none";
     Error::invalid(error.message).hint(error.hint.as_deref().unwrap_or(usual))
 }
 
-/// The trouble with a query for nothing but IDs.
-fn in_condition(error: tokio_postgres::Error) -> Trouble {
-    let is_of_value = state_of_value(&error).is_some();
-    match without_values(error) {
+/// Converts the error of a query that selects only IDs. A data error then comes from a condition.
+fn id_query_error(error: tokio_postgres::Error) -> Trouble {
+    let is_of_value = data_error_state(&error).is_some();
+    match redacted(error) {
         Trouble::Lasting(error) if is_of_value => error
             .hint("it arises in the view's WHERE or a join, which names no user; make the condition a column")
             .into(),
@@ -149,7 +151,7 @@ impl Columns {
         Ok(Columns { view, names, types })
     }
 
-    /// Selects all of them as text.
+    /// A query that selects all columns as text.
     pub(crate) fn select(&self) -> String {
         let cells = self
             .names
@@ -170,7 +172,7 @@ impl Columns {
 impl View {
     pub(crate) async fn open(db: &Client, settings: &Settings, rules: &v1::RealmConfig) -> Attempt<Self> {
         let columns = Columns::read(db, settings).await?;
-        let mapping = Mapping::load(&settings.mapping).map_err(of_mapping)?;
+        let mapping = Mapping::load(&settings.mapping).map_err(mapping_error)?;
         Self::new(&columns, mapping, settings, rules)
     }
 
@@ -180,7 +182,7 @@ impl View {
         settings: &Settings,
         rules: &v1::RealmConfig,
     ) -> Attempt<Self> {
-        let converter = providers::View::new(&mapping, &columns.names, rules).map_err(of_mapping)?;
+        let converter = providers::View::new(&mapping, &columns.names, rules).map_err(mapping_error)?;
         let id_at = converter
             .id_column()
             .ok_or_else(|| Error::invalid("no column is mapped to account_id"))?;
@@ -196,7 +198,7 @@ impl View {
             rules.email_local_part_case_insensitive,
         );
         Ok(View {
-            reading: format!(
+            conversion_id: format!(
                 "{} {id_type} {region} {ignores_case} {}",
                 mapping.digest(),
                 rules.username_issuer
@@ -216,7 +218,7 @@ impl View {
         })
     }
 
-    /// When the page after one that is read now may be read.
+    /// The earliest time for the next page, if a page is read now. It enforces the rate limit.
     pub(crate) fn next_page_time(&self) -> Instant {
         Instant::now() + Duration::from_secs_f64(f64::from(self.page) / self.users_per_second_max)
     }
@@ -251,11 +253,11 @@ impl View {
                     last,
                 ))
             }
-            Err(error) if state_of_value(&error).is_some() => {
+            Err(error) if data_error_state(&error).is_some() => {
                 let ids = db
                     .query(&self.first(&self.select_id(), self.page), &[&after])
                     .await;
-                let ids = ids.map_err(in_condition)?;
+                let ids = ids.map_err(id_query_error)?;
                 let rows = self
                     .rows(db, &self.select, &ids.iter().map(|row| row.get(0)).collect())
                     .await?;
@@ -269,8 +271,8 @@ impl View {
         format!("SELECT {}::text FROM {} v", self.id, self.name)
     }
 
-    /// A query for so many users after the ID `$1`. With ties, a repeated ID is noticed at the end
-    /// of a page too.
+    /// A query for `count` users after the ID `$1`. `WITH TIES` reveals a duplicate ID even at the
+    /// end of a page.
     fn first(&self, select: &str, count: u32) -> String {
         let View { id, id_type, .. } = self;
         format!(
@@ -279,7 +281,7 @@ impl View {
         )
     }
 
-    /// [`page_rows`](Self::page_rows) at the pace of the settings.
+    /// [`page_rows`](Self::page_rows), with the rate limit of the settings.
     pub(crate) async fn paced_rows(
         &self,
         db: &Client,
@@ -298,8 +300,12 @@ impl View {
         Ok(users)
     }
 
-    /// Those of the IDs that have no row.
-    pub(crate) async fn lacking(&self, db: &Client, mut ids: BTreeSet<String>) -> Attempt<BTreeSet<String>> {
+    /// The IDs among `ids` that the view does not have.
+    pub(crate) async fn without_rows(
+        &self,
+        db: &Client,
+        mut ids: BTreeSet<String>,
+    ) -> Attempt<BTreeSet<String>> {
         let rows = self.rows(db, &self.select_id(), &ids).await?;
         let read = rows.read.iter().map(|row| row.get(0));
         for id in read.chain(rows.failed.iter().map(|(id, _)| id.as_str())) {
@@ -308,16 +314,17 @@ impl View {
         Ok(ids)
     }
 
-    /// An account's ID as the source spells it.
-    pub(crate) fn spelled(&self, id: &str) -> String {
-        match self.id_type == Type::UUID && self.can_have(id) {
+    /// An account's ID in the source's text format, in which UUIDs are lowercase.
+    pub(crate) fn source_id(&self, id: &str) -> String {
+        match self.id_type == Type::UUID && self.fits_id_type(id) {
             true => id.to_lowercase(),
             false => id.to_owned(),
         }
     }
 
-    /// Whether the ID fits the column. That of an account which Holdfast has created may not.
-    pub(crate) fn can_have(&self, id: &str) -> bool {
+    /// Whether the ID is valid for the column's type. That of an account created in Holdfast may
+    /// not be.
+    pub(crate) fn fits_id_type(&self, id: &str) -> bool {
         match self.id_type {
             Type::INT4 => id.parse::<i32>().is_ok(),
             Type::INT8 => id.parse::<i64>().is_ok(),
@@ -326,9 +333,9 @@ impl View {
         }
     }
 
-    /// If a value causes an error, halves the IDs until it has found its user.
+    /// Reads these users. If a value causes an error, it bisects the IDs to find the user.
     async fn rows(&self, db: &Client, select: &str, ids: &BTreeSet<String>) -> Attempt<Rows> {
-        let ids: Vec<&String> = ids.iter().filter(|id| self.can_have(id)).collect();
+        let ids: Vec<&String> = ids.iter().filter(|id| self.fits_id_type(id)).collect();
         let sql = format!(
             "{select} WHERE {} = ANY ($1::text[]::{}[])",
             self.id, self.id_type
@@ -342,11 +349,11 @@ impl View {
                 }
                 Err(error) => error,
             };
-            let Some(state) = state_of_value(&error) else {
+            let Some(state) = data_error_state(&error) else {
                 return Err(error.into());
             };
             if some.len() == ids.len() && !self.reads_any(db, &sql).await? {
-                return Err(without_values(error));
+                return Err(redacted(error));
             }
             match some {
                 [id] => rows.failed.push(((*id).clone(), state.to_owned())),
@@ -356,22 +363,22 @@ impl View {
         Ok(rows)
     }
 
-    /// Whether a query for IDs works for one of the first users. A view that fails for all must not
-    /// bar their accounts.
+    /// Whether the query works for at least one of the first users. A view that fails for everyone
+    /// must not get all accounts restricted.
     async fn reads_any(&self, db: &Client, sql: &str) -> Attempt<bool> {
         let ids = db
-            .query(&self.first(&self.select_id(), CONTROLS), &[&None::<&str>])
+            .query(&self.first(&self.select_id(), SAMPLE_USERS), &[&None::<&str>])
             .await;
-        for id in ids.map_err(in_condition)? {
+        for id in ids.map_err(id_query_error)? {
             match db.query(sql, &[&[id.get::<_, &str>(0)].as_slice()]).await {
-                Err(error) if state_of_value(&error).is_some() => {}
+                Err(error) if data_error_state(&error).is_some() => {}
                 read => return Ok(read.map(|_| true)?),
             }
         }
         Ok(false)
     }
 
-    /// Converts on another thread, because this one sends the pages before.
+    /// Converts on a blocking thread, so that this thread can keep sending earlier pages.
     pub(crate) async fn converted(&self, rows: Rows) -> Attempt<Users> {
         let converter = self.converter.clone();
         let users = tokio::task::spawn_blocking(move || converter.users(rows)).await;

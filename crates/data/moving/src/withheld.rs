@@ -1,5 +1,5 @@
-//! Keeps the changes of accounts away from [protected](crate::protected) rows, and opens their
-//! problems.
+//! Withholds the changes of accounts from [protected](crate::protected) rows, and opens a problem
+//! for each.
 
 use std::collections::BTreeMap;
 
@@ -9,33 +9,34 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted}
 use holdfast_sinks::Trouble;
 use tokio_postgres::Client;
 
-use crate::problems::{self, Cause, DIFFERS, Facts, HELD, Problem, UNREADABLE};
-use crate::protected::{self, Listed, Protected, Reason};
+use crate::problems::{self, Cause, DIFFERS, Facts, NO_RETRY, Problem, UNREADABLE};
+use crate::protected::{self, Protected, Protection, Reason};
 use crate::released::Setup;
 use crate::session::Session;
 use crate::view::{User, Users};
 use crate::{Attempt, restrictions};
 
-/// The restriction of an account whose row may have a ban. A person can lift it.
-pub(crate) const RESTRICTION: &str = "source_unreadable";
+/// The restriction of an account whose row may have an unknown ban. An operator can lift it.
+pub(crate) const SOURCE_UNREADABLE: &str = "source_unreadable";
 
 /// The restriction that a mirror gives an account which the source has deleted.
-pub(crate) const DELETED: &str = "source_deleted";
+pub(crate) const SOURCE_DELETED: &str = "source_deleted";
 
-const NEVER_GOT: &str = "the account never got this row";
+const NEVER_COPIED: &str = "the account never got this row";
 
-/// Opens a problem for each user whose change was `withheld`. Of the `changed` users, it also
-/// reopens those with spoiled rows, because no comparison shows whether these took the change.
+/// Opens a problem for each user whose change was `withheld`. Also reopens the problems of
+/// `changed` users whose rows have become unreadable, because no comparison can show that the
+/// change arrived.
 pub(crate) async fn reopen(db: &Client, changed: &[String], withheld: &[String]) -> Attempt<()> {
     let sql = format!(
         "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
                           WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND {})
          INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
-         SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {HELD}
-         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {HELD}",
-        Facts::of(db).await?.has(Cause::Spoiled)
+         SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NO_RETRY}
+         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NO_RETRY}",
+        Facts::of(db).await?.has(Cause::BecameUnreadable)
     );
-    db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_GOT])
+    db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_COPIED])
         .await?;
     Ok(())
 }
@@ -47,21 +48,23 @@ pub(crate) fn has_restriction(account: &v1::Account, code: &str) -> bool {
 /// Whether a change can have done no more than add or end a lockout. A stranger's wrong passwords
 /// must not undo the acceptance of a problem.
 pub(crate) fn is_only_lockout(change: &v1::AccountChange) -> bool {
-    let is_no_ban = |one: &v1::Restriction| restrictions::is_lockout(one) || one.code == RESTRICTION;
+    let is_no_ban = |one: &v1::Restriction| restrictions::is_lockout(one) || one.code == SOURCE_UNREADABLE;
     let has_no_ban = |account: &v1::Account| {
-        has_restriction(account, RESTRICTION) && account.restrictions.iter().all(is_no_ban)
+        has_restriction(account, SOURCE_UNREADABLE) && account.restrictions.iter().all(is_no_ban)
     };
     change.fields == [restrictions::FIELD] && change.account.as_ref().is_some_and(has_no_ban)
 }
 
-/// Whether a person has settled the row of this account, and the account has the result.
+/// Whether the row was settled at `revision`, and `settle` has lifted the restriction since.
 fn is_settled(account: &v1::Account, revision: Option<u64>) -> bool {
-    revision.is_some_and(|revision| account.revision > revision) && !has_restriction(account, RESTRICTION)
+    revision.is_some_and(|revision| account.revision > revision)
+        && !has_restriction(account, SOURCE_UNREADABLE)
 }
 
 impl Session<'_> {
-    /// Corrects the kinds that a comparison has `found`, which cannot know an account's past.
-    pub(crate) async fn keep_kinds(
+    /// Corrects the kinds of the problems `found`. A comparison alone cannot tell a row that was
+    /// never copied from one that has changed since.
+    pub(crate) async fn reclassify(
         &self,
         users: &Users,
         found: &mut [Problem],
@@ -76,16 +79,16 @@ impl Session<'_> {
                 ids.retain(|id| users[id].has_row());
                 protected::among(self.db, &ids).await?.into_keys().collect()
             }
-            false => problems::unread_among(self.db, &ids).await?,
+            false => problems::uncopied_among(self.db, &ids).await?,
         };
         for problem in found {
             let (id, detail) = (&problem.user_id, &problem.detail);
             *problem = match unread.contains(id) {
                 true if problem.kind == DIFFERS => {
-                    Problem::new(id, UNREADABLE, format!("{NEVER_GOT} (differs: {detail})"))
+                    Problem::new(id, UNREADABLE, format!("{NEVER_COPIED} (differs: {detail})"))
                 }
-                false if problem.is_unread() && is_switched => Problem {
-                    cause: Some(Cause::Spoiled),
+                false if problem.is_uncopied() && is_switched => Problem {
+                    cause: Some(Cause::BecameUnreadable),
                     ..Problem::new(
                         id,
                         DIFFERS,
@@ -98,9 +101,9 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Restricts the accounts that these changes bring to life, because their rows may have a ban.
-    /// If one has been merged since, its survivor gets the restriction.
-    /// Returns why each user is protected from now on.
+    /// Restricts the accounts that these changes create, undelete or unmerge, because their rows
+    /// may have a ban. If such an account has been merged since, the surviving account is
+    /// restricted. Returns why each user is protected from now on.
     pub(crate) async fn restrict_revived(
         &self,
         withheld: &[v1::AccountChange],
@@ -111,25 +114,32 @@ impl Session<'_> {
             let id = self.user_of(change);
             let reason = protected.get(&id).map_or(Reason::Inherited, |one| one.reason);
             let lives = |account: &v1::Account| matches!(account.state(), Active | Suspended);
-            // A snapshot does not tell what has happened.
-            let is_back = reason == Reason::Marked && change.account.as_ref().is_some_and(lives);
-            reasons.insert(id, if is_back { Reason::Unread } else { reason });
+            // A snapshot has no kind of change, so the account's state must show that it was
+            // revived.
+            let is_back = reason == Reason::SoftDeleted && change.account.as_ref().is_some_and(lives);
+            reasons.insert(id, if is_back { Reason::Uncopied } else { reason });
             let is_revived = is_back || matches!(change.kind(), Created | MergeUndone | Undeleted);
             let Some(account) = change.account.as_ref().filter(|_| is_revived) else {
                 continue;
             };
-            let survivors = Box::pin(self.line_from(account.merged_into.clone())).await?;
+            let survivors = Box::pin(self.merge_chain(account.merged_into.clone())).await?;
             let account = survivors.accounts.last().unwrap_or(account);
-            if !lives(account) || has_restriction(account, RESTRICTION) {
+            if !lives(account) || has_restriction(account, SOURCE_UNREADABLE) {
                 continue;
             }
             let request = v1::AddRestrictionRequest {
                 name: account.name.clone(),
-                code: RESTRICTION.into(),
+                code: SOURCE_UNREADABLE.into(),
                 ..Default::default()
             };
-            match Box::pin(self.of.client.add_restriction(request, &self.of.call)).await {
-                // `back` has closed the realm. The user's problem stops it.
+            match Box::pin(
+                self.migration
+                    .client
+                    .add_restriction(request, &self.migration.call),
+            )
+            .await
+            {
+                // `back` has closed the realm. The user's open problem aborts that return.
                 Err(error) if error.reason == "REALM_MIRRORED" => {}
                 // The next attempt reads the account again.
                 Err(error) if ["STATE_FORBIDS", "ACCOUNT_PURGED"].contains(&error.reason.as_str()) => {
@@ -149,15 +159,16 @@ impl Session<'_> {
         }
         if self.setup != Setup::Current {
             let guessed = Box::pin(self.guess_protected(changes)).await?;
-            let listed = Listed {
-                reason: Reason::Unread,
+            let listed = Protection {
+                reason: Reason::Uncopied,
                 settled: None,
             };
             return Ok(guessed.into_iter().map(|id| (id, listed)).collect());
         }
         let ids: Vec<String> = changes.iter().map(|change| self.user_of(change)).collect();
         let mut protected = protected::among(self.db, &ids).await?;
-        // No one has seen what a row holds that is still marked or hidden.
+        // Rows that are still soft-deleted or hidden were never copied, so they must not be
+        // overwritten.
         let settled = protected
             .iter()
             .filter_map(|(id, one)| one.settled.map(|_| id.clone()));
@@ -168,8 +179,8 @@ impl Session<'_> {
         Ok(protected)
     }
 
-    /// Makes the changes of settled users write all that differs, as those of a snapshot do.
-    pub(crate) fn widen_settled(&self, changes: &mut [v1::AccountChange], protected: &Protected) {
+    /// Turns the changes of settled users into snapshots, which write every field that differs.
+    pub(crate) fn treat_settled_as_snapshot(&self, changes: &mut [v1::AccountChange], protected: &Protected) {
         for change in changes {
             let revision = protected.get(&self.user_of(change)).and_then(|one| one.settled);
             if (change.account.as_ref()).is_some_and(|account| is_settled(account, revision)) {
@@ -191,7 +202,7 @@ impl Session<'_> {
             match protected.get(&self.user_of(change)) {
                 Some(one) => !is_settled(account, one.settled),
                 // The survivor of a merge inherits the restriction, and is not listed yet.
-                None => has_restriction(account, RESTRICTION),
+                None => has_restriction(account, SOURCE_UNREADABLE),
             }
         });
         withheld.collect()

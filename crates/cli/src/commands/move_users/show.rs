@@ -88,7 +88,7 @@ pub(super) fn status(status: &Status) -> String {
         ),
         ("put back until", lines(&status.complete_time)),
         ("last verification", lines(&status.verify_time)),
-        ("last trouble", lines(&status.last_trouble)),
+        ("last error", lines(&status.last_trouble)),
         ("obstacles", lines(&status.obstacles)),
         ("accepted problems", thousands(status.accepted_problems)),
         ("open problems", thousands(status.open_problems)),

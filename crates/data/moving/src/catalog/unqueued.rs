@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use tokio_postgres::Client;
 
-use super::{ask, texts};
+use super::{query_relations, texts};
 use crate::Attempt;
 use crate::settings::Settings;
 
-/// `reached`: all that the view uses, also through functions. `relations` and `functions` are parts
-/// of that. The catalog does not know what a function's text uses, so the names in it count.
+/// `reached` is every object that the view uses, also through functions. `relations` and
+/// `functions` are subsets. The catalog has no dependencies for a function's body, so the names in
+/// its text count.
 const REACHED: &str = r#",
     reached (class, id) AS (
         TABLE used
@@ -40,19 +41,19 @@ const REACHED: &str = r#",
     )"#;
 
 /// One sentence for each table whose changes would be missed.
-pub(crate) async fn unlisted(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn unlisted_tables(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query = "
         SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
         FROM relations WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)
         UNION ALL SELECT format('a crash would empty %s unnoticed; use ALTER TABLE with SET LOGGED', oid::regclass)
         FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' AND oid IN (TABLE watched)";
     Ok(texts(
-        &ask(db, settings, true, &format!("{REACHED} {query}")).await?,
+        &query_relations(db, settings, true, &format!("{REACHED} {query}")).await?,
     ))
 }
 
 /// One sentence for each view or function that may change by itself.
-pub(crate) async fn unreported(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
+pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Attempt<Vec<String>> {
     let query = r"
         SELECT format('%s reads the clock, but no trigger reports what changes with it; for the end of a ban, use '
                       'restriction_ends.CODE', oid::regclass)
@@ -68,16 +69,16 @@ pub(crate) async fn unreported(db: &Client, settings: &Settings) -> Attempt<Vec<
                                 'and each column without a zone, an AT TIME ZONE in the view', reset_val)
         FROM pg_settings WHERE name = 'TimeZone' AND reset_val !~ '^(Etc/)?(UTC|GMT)$'";
     Ok(texts(
-        &ask(db, settings, false, &format!("{REACHED} {query}")).await?,
+        &query_relations(db, settings, false, &format!("{REACHED} {query}")).await?,
     ))
 }
 
-/// The foundation that a failover changes.
+/// The name of the fingerprint that a failover changes.
 pub(crate) const TIMELINE: &str = "the timeline (after a failover)";
 
-/// All that a verification rests on, by its name in messages. An `xmin` also shows a change that
-/// was taken back. A table's file shows that it was rewritten.
-pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
+/// Fingerprints of everything that a verification depends on, by their names in messages. An `xmin`
+/// also reveals a change that was reverted, and a file node reveals a rewritten table.
+pub(crate) async fn fingerprints(db: &Client, settings: &Settings) -> Attempt<BTreeMap<String, String>> {
     // The names of columns matter only to functions and to a view that takes a whole row.
     let query = format!("{REACHED}, types (id) AS (
             SELECT id FROM reached WHERE class = 'pg_type'::regclass UNION SELECT reltype FROM relations
@@ -101,13 +102,13 @@ pub(crate) async fn foundations(db: &Client, settings: &Settings) -> Attempt<BTr
                       JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
             UNION ALL SELECT '{TIMELINE}', left(pg_walfile_name(pg_current_wal_lsn()), 8)
         ) facts (name, fact) GROUP BY name");
-    let rows = ask(db, settings, false, &query).await?;
+    let rows = query_relations(db, settings, false, &query).await?;
     let facts = rows.iter().map(|row| (row.get(0), row.get(1)));
     Ok(facts.chain(constant_tables(db, settings).await?).collect())
 }
 
-/// What shows a change of each table without triggers. Its statistics lag by seconds, so they
-/// count only if it is large, or this user may not read it.
+/// A fingerprint of each table without triggers. Statistics lag by seconds, so they are used only
+/// if the table is large or unreadable for this user.
 async fn constant_tables(db: &Client, settings: &Settings) -> Attempt<Vec<(String, String)>> {
     let query = ", constant (id) AS (
             SELECT oid FROM relations UNION SELECT inhrelid FROM constant JOIN pg_inherits ON inhparent = id
@@ -119,7 +120,7 @@ async fn constant_tables(db: &Client, settings: &Settings) -> Attempt<Vec<(Strin
                          pg_stat_get_tuples_deleted(id))
         FROM constant JOIN pg_class ON oid = id WHERE relkind IN ('r', 'm') AND id NOT IN (TABLE watched)";
     let mut all = Vec::new();
-    for row in ask(db, settings, false, &format!("{REACHED} {query}")).await? {
+    for row in query_relations(db, settings, false, &format!("{REACHED} {query}")).await? {
         let table: &str = row.get(0);
         let sum = format!("SELECT concat(count(*), ':', sum(xmin::text::bigint)) FROM ONLY {table}");
         let fact = match row.get(1) {

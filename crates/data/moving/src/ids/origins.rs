@@ -8,38 +8,38 @@ use super::tree::Tree;
 /// The OID of a table or a view, and the number of its column.
 pub(super) type Column = (u32, u32);
 
-/// A column, where an item of `FROM` reads it. A query can read one table several times.
+/// A reference to a column through one item of `FROM`. A query can read a table several times.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Read {
-    /// Tells the items apart.
+pub(super) struct ColumnReference {
+    /// Identifies the item of `FROM`.
     pub(super) item: usize,
-    /// `None`: the item is a view, or a query of `WITH`.
+    /// `None` if the item is a view or a CTE.
     pub(super) column: Option<Column>,
-    /// The number of the column that such an item gives out. 0 for a table.
+    /// The number of the output column of that view or CTE. 0 for a table.
     pub(super) output: u32,
 }
 
 /// Stands for the column of a constant.
 const CONSTANT: Column = (0, 0);
 
-/// What an expression passes on. `None`: it computes its value.
-type Origins = Option<BTreeSet<Read>>;
+/// The columns whose value an expression returns unchanged. `None` if it computes its value.
+type Origins = Option<BTreeSet<ColumnReference>>;
 
 /// Two values that a query compares with `=`.
 pub(super) struct Compared {
     /// In each row, a side has the value of one of its columns.
-    pub(super) sides: [BTreeSet<Read>; 2],
+    pub(super) sides: [BTreeSet<ColumnReference>; 2],
     /// The OIDs of the operator and of its collation.
     pub(super) operator: u32,
     pub(super) collation: u32,
-    /// For each side, whether only its rows that pass are read. That is not so beside `OR`, for the
-    /// side that an outer join keeps, or for a query around this one.
+    /// For each side, whether the comparison filters its rows. It does not under `OR`, on the
+    /// preserved side of an outer join, or for an enclosing query.
     pub(super) restricts: [bool; 2],
 }
 
 impl Compared {
     /// The columns that may be equal.
-    pub(super) fn pairs(&self) -> impl Iterator<Item = (Read, Read)> {
+    pub(super) fn pairs(&self) -> impl Iterator<Item = (ColumnReference, ColumnReference)> {
         let [left, right] = &self.sides;
         left.iter()
             .flat_map(move |one| right.iter().map(move |other| (*one, *other)))
@@ -55,17 +55,17 @@ pub(super) enum Source<'s> {
     With(u32, &'s str),
 }
 
-/// What the queries have.
+/// The comparisons and the items of `FROM` in all queries.
 #[derive(Default)]
 pub(super) struct Found<'s> {
     pub(super) compared: Vec<Compared>,
-    /// By [`Read::item`].
+    /// By [`ColumnReference::item`].
     pub(super) items: BTreeMap<usize, Source<'s>>,
-    /// Those in a recursive query, which can lead from one user's rows to another's.
+    /// The items in a recursive query, which can lead from one user's rows to another's.
     pub(super) in_recursion: BTreeSet<usize>,
 }
 
-/// Where a node stands.
+/// The context of a node in the query tree.
 #[derive(Clone, Copy)]
 struct Position<'s> {
     view: u32,
@@ -91,7 +91,7 @@ impl Position<'_> {
     }
 }
 
-/// A query and those that it is a part of, outermost first.
+/// A query and its enclosing queries, outermost first.
 type Scope<'s> = [&'s Tree<'s>];
 
 /// `PARAM_SUBLINK`: a parameter that stands for a column of the subquery in `x IN (SELECT …)`.
@@ -222,7 +222,7 @@ impl<'s> Queries<'s> {
         match value.word {
             "VAR" => self.of_variable(scope, value),
             "CONST" if value.get("constisnull").is_some_and(|is| is.word == "true") => Some(BTreeSet::new()),
-            "CONST" => Some(BTreeSet::from([Read {
+            "CONST" => Some(BTreeSet::from([ColumnReference {
                 item: address(value),
                 column: Some(CONSTANT),
                 output: 0,
@@ -248,7 +248,7 @@ impl<'s> Queries<'s> {
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
         let read = |column: Option<Column>| {
-            Some(BTreeSet::from([Read {
+            Some(BTreeSet::from([ColumnReference {
                 item: address(source),
                 column,
                 output: if column.is_some() { 0 } else { number },
@@ -296,7 +296,7 @@ impl<'s> Queries<'s> {
             Some(_) => {
                 let branches = query.list("rtable").filter_map(|source| source.get("subquery"));
                 union(branches.map(|branch| self.of_output(&scope, branch, number)))
-                    .filter(|_| !gives_out_outer(query))
+                    .filter(|_| !outputs_outer_column(query))
             }
             None => self.of(&scope, None, value),
         };
@@ -318,9 +318,9 @@ fn mixes_values(query: &Tree<'_>, output: &Tree<'_>) -> bool {
             .any(|window| lacks_it(window, "partitionClause"))
 }
 
-/// Whether a part of a query gives out a column of a query around that part. In a union, a
-/// condition on the result then says nothing about that column's row.
-fn gives_out_outer(query: &Tree<'_>) -> bool {
+/// Whether a subquery outputs a column of an enclosing query. In a union, a condition on the result
+/// then does not filter that column's row.
+fn outputs_outer_column(query: &Tree<'_>) -> bool {
     let is_outer = |node: &Tree<'_>| node.word == "VAR" && node.number("varlevelsup") > Some(0);
     let gives_it = |node: &Tree<'_>| {
         let mut outputs = node.list("targetList").chain(node.list("values_lists"));

@@ -55,7 +55,7 @@ impl<'t> Tree<'t> {
         self.parts.iter().map(|(_, part)| part)
     }
 
-    /// The first node that is this one or within it, and is wanted.
+    /// The first node of this subtree, in preorder, that `is_wanted`.
     pub(super) fn find(&self, is_wanted: &impl Fn(&Self) -> bool) -> Option<&Self> {
         match is_wanted(self) {
             true => Some(self),

@@ -1,4 +1,4 @@
-//! What the commands must know about a problem besides its kind. Its `detail` is only for people.
+//! The machine-readable columns of a problem. Its `detail` is only for people.
 
 use tokio_postgres::Client;
 
@@ -6,7 +6,7 @@ use super::{COLLISION, DIFFERS, UNREADABLE};
 use crate::Attempt;
 use crate::released::{self, Setup};
 
-/// A cause that is handled in its own way.
+/// A cause of a problem that needs special handling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// A value of the user causes an error in the view.
@@ -14,7 +14,7 @@ pub(crate) enum Cause {
     /// The account is [merged](crate::merged) into another.
     Merged,
     /// The row was readable at the switch, and no longer is.
-    Spoiled,
+    BecameUnreadable,
     /// Another account has a passkey of the row. That rejects the whole row.
     PasskeyTaken,
 }
@@ -25,7 +25,7 @@ impl Cause {
         match self {
             Cause::ViewFails => "view_fails",
             Cause::Merged => "merged",
-            Cause::Spoiled => "spoiled",
+            Cause::BecameUnreadable => "spoiled",
             Cause::PasskeyTaken => "passkey_taken",
         }
     }
@@ -33,13 +33,13 @@ impl Cause {
     fn kind(self) -> &'static str {
         match self {
             Cause::ViewFails | Cause::Merged => UNREADABLE,
-            Cause::Spoiled => DIFFERS,
+            Cause::BecameUnreadable => DIFFERS,
             Cause::PasskeyTaken => COLLISION,
         }
     }
 }
 
-/// SQL for the columns of `holdfast_move.problems` with these names.
+/// SQL expressions for these columns of `holdfast_move.problems`, which earlier setups lack.
 pub(crate) struct Facts {
     pub(crate) cause: String,
     pub(crate) paths: &'static str,
@@ -68,12 +68,13 @@ impl Facts {
         format!("((kind = '{kind}' AND {} = '{name}') IS TRUE)", self.cause)
     }
 
-    /// SQL for [`Problem::is_unread`](super::Problem::is_unread).
-    pub(crate) fn is_unread(&self) -> String {
+    /// SQL for [`Problem::is_uncopied`](super::Problem::is_uncopied).
+    pub(crate) fn is_uncopied(&self) -> String {
         format!("(kind = '{UNREADABLE}' OR {})", self.has(Cause::PasskeyTaken))
     }
 
-    /// SQL for whether a problem is accepted, by itself or by the fields `$1` of the settings.
+    /// SQL for whether a problem is accepted: individually, or after the switch by the paths in
+    /// `$1`.
     pub(crate) fn is_accepted(&self) -> String {
         format!(
             "(accepted OR kind = '{DIFFERS}' AND ({} <@ $1::text[]) IS TRUE

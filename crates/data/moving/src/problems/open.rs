@@ -7,7 +7,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{Cause, DIFFERS, Facts, HELD, MAY_BE_NEWER, Problem, retry_collisions};
+use super::{Cause, DIFFERS, Facts, MAY_BE_NEWER, NO_RETRY, Problem, retry_collisions};
 use crate::{Attempt, POLL, refusal};
 
 /// How many problems a report lists. The table has all.
@@ -17,46 +17,47 @@ const SHOWN_MAX: i64 = 50;
 const TRANSIENT_MAX: Duration = Duration::from_secs(2);
 
 /// Open problems. Where a function takes `accept`, those paths are accepted for all users.
-pub(crate) struct Open {
+pub(crate) struct OpenProblems {
     pub(crate) count: u64,
     pub(crate) first: Vec<Problem>,
 }
 
-impl Open {
+impl OpenProblems {
     pub(crate) async fn read(db: &Client, accept: &[String]) -> Attempt<Self> {
         let condition = format!("NOT {}", Facts::of(db).await?.is_accepted());
-        Open::select(db, &condition, &[&accept]).await
+        OpenProblems::select(db, &condition, &[&accept]).await
     }
 
     /// The open problems that were first found no later than `time`.
     async fn found_by(db: &Client, accept: &[String], time: SystemTime) -> Attempt<Self> {
         let is_accepted = Facts::of(db).await?.is_accepted();
         let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
-        Open::select(db, &condition, &[&accept, &time]).await
+        OpenProblems::select(db, &condition, &[&accept, &time]).await
     }
 
     /// The open problem of one user.
     pub(crate) async fn of_user(db: &Client, accept: &[String], id: &str) -> Attempt<Self> {
         let condition = format!("NOT {} AND user_id = $2", Facts::of(db).await?.is_accepted());
-        Open::select(db, &condition, &[&accept, &id]).await
+        OpenProblems::select(db, &condition, &[&accept, &id]).await
     }
 
     /// The open problems in which the account may be newer than the row.
     pub(crate) async fn differences(db: &Client) -> Attempt<Self> {
         let is_merged = Facts::of(db).await?.has(Cause::Merged);
-        let condition = format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {HELD} OR {is_merged})");
-        Open::select(db, &condition, &[]).await
+        let condition =
+            format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {NO_RETRY} OR {is_merged})");
+        OpenProblems::select(db, &condition, &[]).await
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> Attempt<Self> {
         let facts = Facts::of(db).await?;
         let sql = format!(
-            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {HELD}
+            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NO_RETRY}
                     THEN '; {MAY_BE_NEWER}' ELSE '' END,
                     count(*) OVER (), coalesce({}, '{{}}'),
                     (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state)
              FROM holdfast_move.problems WHERE {condition} ORDER BY user_id LIMIT {SHOWN_MAX}",
-            facts.is_unread(),
+            facts.is_uncopied(),
             facts.paths
         );
         let rows = db.query(&sql, values).await?;
@@ -64,7 +65,7 @@ impl Open {
             advice: advice(row.get(1), &row.get::<_, Vec<String>>(4), row.get(5)),
             ..Problem::new(row.get(0), row.get(1), row.get(2))
         };
-        Ok(Open {
+        Ok(OpenProblems {
             count: rows.first().map_or(0, |row| row.get::<_, i64>(3).unsigned_abs()),
             first: rows.iter().map(problem).collect(),
         })
@@ -80,14 +81,14 @@ impl Open {
         catch_up().await?;
         let now = db.query_one("SELECT now()", &[]).await?.get(0);
         let end = Instant::now() + TRANSIENT_MAX;
-        let mut open = Open::found_by(db, accept, now).await?;
+        let mut open = OpenProblems::found_by(db, accept, now).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {
             is_last = Instant::now() >= end;
             tokio::time::sleep(4 * POLL).await;
             retry_collisions(db).await?;
             catch_up().await?;
-            open = Open::found_by(db, accept, now).await?;
+            open = OpenProblems::found_by(db, accept, now).await?;
         }
         Ok(open)
     }

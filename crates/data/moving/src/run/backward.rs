@@ -1,7 +1,8 @@
-//! The source follows Holdfast.
+//! Replicates from Holdfast to the source, after the switch.
 //!
-//! One transaction puts changes back, stores the cursor after them, and queues their users. Queued
-//! users are then compared. That finds what the source cannot hold, and a return would remove.
+//! One transaction calls `put_back` for some changes, stores the feed's cursor, and queues their
+//! users. Queued users are then compared. That finds data which the source cannot store, and which
+//! a return would therefore lose.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -13,26 +14,26 @@ use holdfast_formats::json::{account_id, time_text};
 use holdfast_sinks::{Acknowledger, Error, ErrorKind, Trouble};
 use holdfast_wire::convert::changes;
 
-use super::Inspection;
-use super::witness::{SILENCE_MAX, Witness};
+use super::PeriodicChecks;
+use super::rewind::{LastChange, SILENCE_MAX};
 use crate::importer::Importer;
-use crate::problems::{self, Open};
+use crate::problems::{self, OpenProblems};
 use crate::put_back::{self, PutBack};
 use crate::queue;
-use crate::released::{Marks, Setup};
+use crate::released::{InactiveUpdate, Setup};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
-use crate::{Attempt, POLL, protected, told, withheld};
+use crate::{Attempt, POLL, message_with_hint, protected, withheld};
 
 /// How many messages of the feed share a transaction. Each has about 256 KiB at most.
 const MESSAGES_MAX: usize = 4;
 
-/// Whether all accounts and all changes before `goal` are before `cursor`.
+/// Whether `cursor` is past the snapshot, and at or past `goal`.
 pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
     let position = |cursor: &[u8]| {
         let request = v1::WatchAccountsRequest {
-            // Only the filter is needed to read a cursor.
+            // Decoding a cursor needs only the filter, so any realm name works.
             parent: "realms/default".into(),
             start: Some(Start::Cursor(cursor.to_vec().into())),
             ..v1::WatchAccountsRequest::default()
@@ -51,14 +52,14 @@ pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 
 impl Session<'_> {
     pub(crate) async fn backward(&self, state: &State) -> Attempt<()> {
-        self.announce_reading().await?;
+        self.store_conversion_id().await?;
         if self.setup == Setup::Current {
             Box::pin(self.complete_list(state)).await?;
         }
         if state.phase == Phase::Switched {
             self.queue_differing_bans().await?;
         }
-        let acknowledger = self.of.register().await?;
+        let acknowledger = self.migration.register().await?;
         let ended = tokio::select! {
             biased;
             error = Box::pin(acknowledger.run()) => Err(error.into()),
@@ -77,35 +78,35 @@ impl Session<'_> {
             Err(Trouble::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
-            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.has_gone_back().await,
+            })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => self.report_rewind().await,
             ended => ended,
         }
     }
 
     async fn follow(&self, first: &State, acknowledger: &Acknowledger) -> Attempt<()> {
-        let Session { db, of, .. } = self;
-        let mut put_back = PutBack::prepare(db, &of.settings).await?;
-        let mut comparer = Importer::new(of, None);
+        let Session { db, migration, .. } = self;
+        let mut put_back = PutBack::prepare(db, &migration.settings).await?;
+        let mut comparer = Importer::new(migration, None);
         let goal = match first.phase {
-            Phase::Closing => Some(of.end_of_feed().await?.cursor),
+            Phase::Closing => Some(migration.end_of_feed().await?.cursor),
             _ => None,
         };
         let feed = match &first.cursor {
             Some(cursor) => {
                 let next = async |mut watch: holdfast_client::Watch| Some((watch.next().await, watch));
-                stream::unfold(of.watch(Some(cursor)).await?, next).boxed_local()
+                stream::unfold(migration.watch(Some(cursor)).await?, next).boxed_local()
             }
             None => stream::pending().boxed_local(),
         };
         let mut feed = feed.ready_chunks(MESSAGES_MAX);
-        self.check_witness(first).await?;
-        let (mut inspection, mut heard) = (Inspection::new(), Instant::now());
+        self.require_no_rewind(first).await?;
+        let (mut checks, mut last_response) = (PeriodicChecks::new(), Instant::now());
         loop {
             let state = State::read(db).await?;
             if state.epoch != first.epoch || state.is_overdue {
                 return Ok(());
             }
-            if inspection.is_due() && !Box::pin(inspection.passes(self, &state)).await? {
+            if checks.is_due() && !Box::pin(checks.passes(self, &state)).await? {
                 return Ok(());
             }
             let has_all = (state.cursor.as_ref().zip(goal.as_ref()))
@@ -121,13 +122,13 @@ impl Session<'_> {
                 }
             }
             if has_all {
-                return Box::pin(self.hand_back(state)).await;
+                return Box::pin(self.complete_return(state)).await;
             }
             if let Ok(Some(messages)) = tokio::time::timeout(POLL, feed.next()).await {
-                if heard.elapsed() > SILENCE_MAX {
-                    self.check_witness(&state).await?;
+                if last_response.elapsed() > SILENCE_MAX {
+                    self.require_no_rewind(&state).await?;
                 }
-                heard = Instant::now();
+                last_response = Instant::now();
                 let mut all = v1::WatchAccountsResponse::default();
                 for message in messages {
                     let message = message?;
@@ -158,13 +159,13 @@ impl Session<'_> {
                     v1::ChangeKind::Snapshot | v1::ChangeKind::ItemsChanged
                 )
             })
-            .map(Witness::of_change);
+            .map(LastChange::of_change);
         let protected = self.protected(&message.changes).await?;
-        self.widen_settled(&mut message.changes, &protected);
+        self.treat_settled_as_snapshot(&mut message.changes, &protected);
         Box::pin(self.keep_differing(comparer, &mut message.changes)).await?;
         let withheld = self.withhold(&mut message.changes, &protected);
         let reasons = self.restrict_revived(&withheld, &protected).await?;
-        self.add_erased(&mut message.changes, &withheld).await?;
+        self.add_purged_merges(&mut message.changes, &withheld).await?;
         let ids: Vec<String> = (message.changes.iter().chain(&withheld))
             .map(|change| self.user_of(change))
             .collect();
@@ -172,7 +173,7 @@ impl Session<'_> {
             .iter()
             .filter(|change| !withheld::is_only_lockout(change));
         let withheld: Vec<String> = withheld.map(|change| self.user_of(change)).collect();
-        let marks = Marks::of(self, &message.changes);
+        let inactive_update = InactiveUpdate::of(self, &message.changes);
         let calls = Box::pin(put_back.arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -183,13 +184,13 @@ impl Session<'_> {
         put_back.call(db, &calls).await?;
         match self.setup {
             Setup::Current => protected::change(db, &reasons, &ids).await?,
-            Setup::Release5 => marks.store(db).await?,
+            Setup::Release5 => inactive_update.store(db).await?,
             Setup::Release4 => {}
         }
         // The triggers have queued only the users whose rows were written.
         queue::add(db, &ids, true).await?;
         withheld::reopen(db, &ids, &withheld).await?;
-        self.note_witness(state, last).await?;
+        self.store_last_change(state, last).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {
             acknowledger.committed(cursor);
@@ -198,10 +199,11 @@ impl Session<'_> {
     }
 
     pub(crate) fn user_of(&self, change: &v1::AccountChange) -> String {
-        self.view.spelled(&account_id(&change.name))
+        self.view.source_id(&account_id(&change.name))
     }
 
-    /// Reduces the accounts of a snapshot to the fields that differ.
+    /// Limits the changes of a snapshot to the fields that differ, and drops those of equal
+    /// accounts.
     async fn keep_differing(
         &self,
         comparer: &mut Importer<'_>,
@@ -239,17 +241,19 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// The realm is closed, and the source has all its changes. Lifts the fence, or gives up.
-    async fn hand_back(&self, mut state: State) -> Attempt<()> {
-        if let Err(trouble) = Open::read(self.db, &self.of.settings.accept)
+    /// Lifts the fence, or aborts the return. The realm must be closed, and all its changes put
+    /// back.
+    async fn complete_return(&self, mut state: State) -> Attempt<()> {
+        if let Err(trouble) = OpenProblems::read(self.db, &self.migration.settings.accept)
             .await?
             .require_none()
         {
-            return state.give_up(self.db, told(&trouble)).await;
+            return state.abort(self.db, message_with_hint(&trouble)).await;
         }
-        // Rows that have passed the triggers may be old, and would overwrite their accounts.
-        if let Some(why) = self.voided(&state).await? {
-            return state.give_up(self.db, why).await;
+        // Rows written while the triggers were disabled may be stale, and would overwrite their
+        // accounts.
+        if let Some(why) = self.why_unverified(&state).await? {
+            return state.abort(self.db, why).await;
         }
         state.note = None;
         state.enter(self.db, Phase::Mirroring, None).await?;

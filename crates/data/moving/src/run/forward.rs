@@ -1,8 +1,8 @@
-//! Holdfast follows the source.
+//! Replicates from the source to Holdfast, before the switch.
 //!
-//! Each round stores the queued users and a page of the copy, while it reads the next page.
-//! That page is newer than all that was stored before it. If one of its users changes after it was
-//! read, the user's entry is read in the page's round or later, and wins.
+//! Each round imports the queued users and one page of the initial copy, while it reads the next
+//! page. That page is newer than everything imported before it. If one of its users changes after
+//! the read, the queue entry is handled in the page's round or later, so the newer row wins.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,18 +12,18 @@ use holdfast_formats::json::{account_id, kind_name, time_text};
 use holdfast_formats::providers::Converted;
 use tokio::time::Instant;
 
-use super::Inspection;
-use super::witness::{SILENCE_MAX, Witness};
+use super::PeriodicChecks;
+use super::rewind::{LastChange, SILENCE_MAX};
 use crate::importer::Importer;
-use crate::problems::{self, COLLISION, Open, Problem};
+use crate::problems::{self, COLLISION, OpenProblems, Problem};
 use crate::queue;
 use crate::released::Setup;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
-use crate::{Attempt, POLL, catalog, hidden, protected, realm, refusal, told};
+use crate::{Attempt, POLL, catalog, hidden, message_with_hint, protected, realm, refusal};
 
-/// When the accounts of the last minute's absent users were deleted.
+/// The times of the last minute's deletions, for `deletions_per_minute_max`.
 #[derive(Default)]
 pub(super) struct Deletions(VecDeque<Instant>);
 
@@ -31,46 +31,46 @@ struct Forward<'s> {
     session: &'s Session<'s>,
     writer: Importer<'s>,
     /// When the writer last got results.
-    heard: Option<Instant>,
+    last_response: Option<Instant>,
     comparer: Importer<'s>,
     deletions: &'s mut Deletions,
     /// The page that the next round stores.
     page: Option<Page>,
     next_page_time: Instant,
     began: Instant,
-    /// Users that were copied since then.
+    /// How many users were copied since `began`.
     copied: i64,
 }
 
 impl Session<'_> {
     pub(super) async fn forward(&self, generation: u64, deletions: &mut Deletions) -> Attempt<()> {
-        self.announce_reading().await?;
-        self.check_witness(&State::read(self.db).await?).await?;
+        self.store_conversion_id().await?;
+        self.require_no_rewind(&State::read(self.db).await?).await?;
         let mut forward = Forward {
             session: self,
-            writer: Importer::new(self.of, Some(generation)),
-            comparer: Importer::new(self.of, None),
+            writer: Importer::new(self.migration, Some(generation)),
+            comparer: Importer::new(self.migration, None),
             deletions,
-            heard: None,
+            last_response: None,
             page: None,
             next_page_time: Instant::now(),
             began: Instant::now(),
             copied: 0,
         };
-        let mut inspection = Inspection::new();
+        let mut checks = PeriodicChecks::new();
         loop {
             let state = State::read(self.db).await?;
             match state.phase {
                 Phase::Mirroring => {}
-                Phase::Fenced => return Box::pin(forward.hand_over(state)).await,
+                Phase::Fenced => return Box::pin(forward.complete_switch(state)).await,
                 _ => return Ok(()),
             }
-            if inspection.is_due() {
-                let realm = self.of.own_realm(&state).await?;
-                if realm::is_switched(&realm) || !Box::pin(inspection.passes(self, &state)).await? {
+            if checks.is_due() {
+                let realm = self.migration.own_realm(&state).await?;
+                if realm::is_switched(&realm) || !Box::pin(checks.passes(self, &state)).await? {
                     return Ok(());
                 }
-                realm::require_grace(&realm)?;
+                realm::require_deletion_grace(&realm)?;
                 problems::retry(self.db).await?;
             }
             if !Box::pin(forward.round(&state)).await? {
@@ -79,8 +79,13 @@ impl Session<'_> {
         }
     }
 
-    /// Says which other accounts have identifiers of this user. Returns the deleted ones.
-    pub(super) async fn name_holders(&self, problem: &mut Problem, user: &Converted) -> Attempt<Vec<String>> {
+    /// Names the accounts that hold this user's identifiers in the problem's detail. Returns those
+    /// that are pending deletion.
+    pub(super) async fn describe_collision(
+        &self,
+        problem: &mut Problem,
+        user: &Converted,
+    ) -> Attempt<Vec<String>> {
         let identifiers = user.item.account.iter().flat_map(|account| &account.identifiers);
         let identifiers = identifiers.map(|one| v1::IdentifierReference {
             kind: one.kind,
@@ -89,7 +94,7 @@ impl Session<'_> {
             login_only: false,
         });
         let request = v1::BatchLookupAccountsRequest {
-            parent: self.of.realm.clone(),
+            parent: self.migration.realm.clone(),
             identifiers: identifiers.collect(),
             ..v1::BatchLookupAccountsRequest::default()
         };
@@ -97,14 +102,14 @@ impl Session<'_> {
             return Ok(Vec::new());
         }
         let found = self
-            .of
+            .migration
             .client
-            .batch_lookup_accounts(request, &self.of.call)
+            .batch_lookup_accounts(request, &self.migration.call)
             .await?;
         let accounts = found.results.iter().filter_map(|result| result.account.as_ref());
         let deleted = accounts
             .filter(|one| one.state() == v1::AccountState::PendingDeletion)
-            .map(|one| self.view.spelled(&one.account_id))
+            .map(|one| self.view.source_id(&one.account_id))
             .collect();
         let holders = found.results.into_iter().filter_map(|result| {
             let (holder, kind) = (result.account?.account_id, result.matched_identifier?.kind());
@@ -117,9 +122,12 @@ impl Session<'_> {
         Ok(deleted)
     }
 
-    /// Queues the deleted accounts that have passkeys of this user. Copying them frees those.
+    /// Queues the deleted accounts that still hold this user's passkeys. Copying them frees the
+    /// passkeys.
     async fn free_passkeys(&self, item: &v1::ImportItem) -> Attempt<()> {
-        let Session { db, view, of, .. } = self;
+        let Session {
+            db, view, migration, ..
+        } = self;
         for credential in item
             .secrets
             .as_ref()
@@ -129,16 +137,16 @@ impl Session<'_> {
                 continue;
             };
             let request = v1::GetLoginRecordRequest {
-                parent: of.realm.clone(),
+                parent: migration.realm.clone(),
                 passkey_raw_id: key.raw_id.clone(),
                 ..v1::GetLoginRecordRequest::default()
             };
-            let holder = match of.client.get_login_record(request, &of.call).await {
+            let holder = match migration.client.get_login_record(request, &migration.call).await {
                 Err(error) if error.reason.ends_with("_NOT_FOUND") => continue,
                 found => found?,
             };
             if holder.state() == v1::AccountState::PendingDeletion {
-                queue::add(db, &[view.spelled(&account_id(&holder.name))], false).await?;
+                queue::add(db, &[view.source_id(&account_id(&holder.name))], false).await?;
             }
         }
         Ok(())
@@ -146,9 +154,12 @@ impl Session<'_> {
 }
 
 impl Forward<'_> {
-    /// Returns whether more work waits.
+    /// Handles one batch of the queue and one page of the copy. Returns whether more work is
+    /// waiting.
     async fn round(&mut self, state: &State) -> Attempt<bool> {
-        let Session { db, view, of, .. } = self.session;
+        let Session {
+            db, view, migration, ..
+        } = self.session;
         let entries = self.session.entries().await?;
         self.session
             .compare(&mut self.comparer, &entries.doubted, state)
@@ -157,20 +168,20 @@ impl Forward<'_> {
         let Page { mut users, last } = self.page.take().unwrap_or_default();
         let copied = users.len() as i64;
         users.extend(view.users(db, &entries.changed).await?);
-        hidden::mark(db, &mut users).await?;
+        hidden::treat_as_soft_deleted(db, &mut users).await?;
         let reads_page =
             !state.is_copied && !is_copied && !entries.is_full() && Instant::now() >= self.next_page_time;
         if reads_page {
             self.next_page_time = view.next_page_time();
         }
         let after = last.as_deref().or(state.copied_through.as_deref());
-        let reading = async {
+        let next_page = async {
             match reads_page {
                 true => view.page(db, after).await.map(Some),
                 false => Ok(None),
             }
         };
-        let ((), next) = futures::try_join!(Box::pin(self.store(state, &users)), reading)?;
+        let ((), next) = futures::try_join!(Box::pin(self.store(state, &users)), next_page)?;
         entries.delete(db).await?;
         if copied > 0 || is_copied {
             self.copied += copied;
@@ -180,7 +191,7 @@ impl Forward<'_> {
             db.execute(sql, &[&copied, &after, &rate, &is_copied]).await?;
         }
         if is_copied {
-            (of.notify)("all users are copied; `holdfast move verify` is next");
+            (migration.notify)("all users are copied; `holdfast move verify` is next");
         }
         self.page = next;
         Ok(entries.is_full() || reads_page)
@@ -188,17 +199,22 @@ impl Forward<'_> {
 
     /// Makes the accounts equal to these users, or stores why that is not possible.
     async fn store(&mut self, state: &State, users: &Users) -> Attempt<()> {
-        // Not in each round, because a node slows the copy down while it has reads.
-        if !users.is_empty() && self.heard.is_none_or(|heard| heard.elapsed() > SILENCE_MAX) {
-            self.session.check_witness(state).await?;
+        // This check is skipped while the stream is active, because a node throttles imports while
+        // it serves reads.
+        if !users.is_empty()
+            && self
+                .last_response
+                .is_none_or(|last_response| last_response.elapsed() > SILENCE_MAX)
+        {
+            self.session.require_no_rewind(state).await?;
         }
         self.limit_deletions(users).await?;
         let mut results = self.writer.send(users).await?;
         if !users.is_empty() {
-            self.heard = Some(Instant::now());
+            self.last_response = Some(Instant::now());
         }
         // The holder of an identifier may have given it up later in this round.
-        let mut collided = problems::of(users, &results);
+        let mut collided = problems::from_results(users, &results);
         collided.retain(|problem| problem.kind == COLLISION);
         for problem in &collided {
             results.remove(&problem.user_id);
@@ -212,10 +228,10 @@ impl Forward<'_> {
             .filter(|result| result.code == 0)
             .max_by_key(|result| result.index);
         self.session
-            .note_witness(state, last.map(Witness::of_result))
+            .store_last_change(state, last.map(LastChange::of_result))
             .await?;
-        let mut found = problems::of(users, &results);
-        let mut barred = Users::new();
+        let mut found = problems::from_results(users, &results);
+        let mut to_restrict = Users::new();
         for problem in &mut found {
             let rejected = results.get(&problem.user_id).filter(|result| result.code != 0);
             match (
@@ -226,23 +242,23 @@ impl Forward<'_> {
                 (Some(v1::Reason::IdentifierUnavailable), User::Present(user)) => {
                     // An account that was deleted after a switch keeps its identifiers until it is
                     // copied.
-                    let deleted = self.session.name_holders(problem, user).await?;
+                    let deleted = self.session.describe_collision(problem, user).await?;
                     queue::add(self.session.db, &deleted, false).await?;
                 }
                 // The account must not keep a password or a right that the row no longer has.
-                _ => drop(barred.insert(problem.user_id.clone(), User::Unreadable(String::new(), None))),
+                _ => drop(to_restrict.insert(problem.user_id.clone(), User::Unreadable(String::new(), None))),
             }
         }
-        // If even this is rejected, the problem is open all the same, and is tried again.
-        self.writer.send(&barred).await?;
+        // If this import is rejected too, the problem stays open, and is retried.
+        self.writer.send(&to_restrict).await?;
         for (id, result) in &results {
             if let (v1::Reason::CredentialExists, User::Present(user)) = (result.reason(), &users[id]) {
                 Box::pin(self.session.free_passkeys(&user.item)).await?;
             }
         }
-        // Reads would slow the copy down, and a verification follows it.
+        // Reads would slow the initial copy down. The verification after it finds merged accounts.
         if state.is_copied {
-            Box::pin(self.session.name_merged(&mut found)).await?;
+            Box::pin(self.session.mark_merged(&mut found)).await?;
         }
         problems::store(self.session.db, users, &found, true).await?;
         protected::update(self.session.db, users, &found, false).await
@@ -261,26 +277,27 @@ impl Forward<'_> {
         let recent = &mut self.deletions.0;
         recent.drain(..recent.partition_point(|time| time.elapsed() > Duration::from_secs(60)));
         recent.extend(std::iter::repeat_n(Instant::now(), ids.len()));
-        // A service that restarts must not carry out what it has refused.
+        // A restart of `run` must not carry out the deletions that it has just refused.
         let refused = problems::vanished_count(self.session.db, &ids).await?;
         let count = recent.len().max(refused);
-        if count <= self.session.of.settings.deletions_per_minute_max() {
+        if count <= self.session.migration.settings.deletions_per_minute_max() {
             return Ok(());
         }
         Err(refusal(
             problems::store_vanished(self.session.db, &ids, count).await?,
-            "mend the view if it hides them; if they were deleted, raise deletions_per_minute_max",
+            "fix the view if it hides them; if they were deleted, raise deletions_per_minute_max",
         ))
     }
 
-    /// The fence is up. Empties the queue, and then goes on to open the realm, or gives up.
-    async fn hand_over(&mut self, mut state: State) -> Attempt<()> {
-        let Session { db, of, .. } = self.session;
+    /// Drains the queue, and then enters the phase that opens the realm, or aborts the switch. The
+    /// fence must be enabled.
+    async fn complete_switch(&mut self, mut state: State) -> Attempt<()> {
+        let Session { db, migration, .. } = self.session;
         let fence: String = db
             .query_one("SELECT pg_current_wal_flush_lsn()::text", &[])
             .await?
             .get(0);
-        self.session.check_witness(&state).await?;
+        self.session.require_no_rewind(&state).await?;
         let mut has_retried = false;
         loop {
             let now = State::read(db).await?;
@@ -288,14 +305,14 @@ impl Forward<'_> {
                 return Ok(());
             }
             if now.is_overdue {
-                return state.give_up(db, now.lateness()).await;
+                return state.abort(db, now.timeout_reason()).await;
             }
             if Box::pin(self.round(&now)).await? {
                 continue;
             }
             if !std::mem::replace(&mut has_retried, true) {
                 problems::retry_collisions(db).await?;
-            } else if catalog::standbys_have(db, &fence).await? {
+            } else if catalog::standbys_have_flushed(db, &fence).await? {
                 break;
             } else {
                 state::note(db, "a standby has not received the fence").await?;
@@ -304,21 +321,21 @@ impl Forward<'_> {
         }
         let mut obstacles = self
             .session
-            .obstacles(&state, &of.own_realm(&state).await?)
+            .obstacles(&state, &migration.own_realm(&state).await?)
             .await?;
         obstacles.extend(
-            Open::read(db, &of.settings.accept)
+            OpenProblems::read(db, &migration.settings.accept)
                 .await?
                 .require_none()
                 .err()
                 .as_ref()
-                .map(told),
+                .map(message_with_hint),
         );
         if !obstacles.is_empty() {
-            return state.give_up(db, obstacles.join("; ")).await;
+            return state.abort(db, obstacles.join("; ")).await;
         }
-        of.register().await?;
-        let end = of.end_of_feed().await?;
+        migration.register().await?;
+        let end = migration.end_of_feed().await?;
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
         db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
         if self.session.setup == Setup::Current {

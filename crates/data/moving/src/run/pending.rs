@@ -55,7 +55,7 @@ impl Session<'_> {
         }
         let kept = self.problems_to_keep(&Vec::from_iter(differing.keys())).await?;
         // Millions of users may have a difference that the settings accept.
-        let accept = &self.of.settings.accept;
+        let accept = &self.migration.settings.accept;
         differing
             .retain(|id, paths| kept.contains_key(id) || paths.iter().any(|path| !accept.contains(path)));
         let histories = stream::iter(differing.keys()).map(|id| Box::pin(self.pending(id, complete_time)));
@@ -70,7 +70,9 @@ impl Session<'_> {
                 continue;
             };
             match kept.get(&id) {
-                Some((is_unread, known)) if *is_unread || paths.iter().all(|path| known.contains(path)) => {
+                Some((is_uncopied, known))
+                    if *is_uncopied || paths.iter().all(|path| known.contains(path)) =>
+                {
                     users.remove(&id);
                 }
                 _ if paths.is_empty() => {}
@@ -88,10 +90,10 @@ impl Session<'_> {
     /// accepted or their rows were never copied. Returns whether the latter holds, and the paths.
     async fn problems_to_keep(&self, ids: &[&String]) -> Attempt<BTreeMap<String, (bool, Vec<String>)>> {
         let facts = Facts::of(self.db).await?;
-        let (is_unread, paths) = (facts.is_unread(), facts.paths);
+        let (is_uncopied, paths) = (facts.is_uncopied(), facts.paths);
         let sql = format!(
-            "SELECT user_id, {is_unread}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
-             WHERE user_id = ANY ($1) AND (accepted OR {is_unread})"
+            "SELECT user_id, {is_uncopied}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
+             WHERE user_id = ANY ($1) AND (accepted OR {is_uncopied})"
         );
         let rows = self.db.query(&sql, &[&ids]).await?;
         Ok(rows
@@ -101,15 +103,19 @@ impl Session<'_> {
     }
 
     async fn pending(&self, id: &str, complete_time: Timestamp) -> Attempt<Pending> {
-        let of = self.of;
+        let migration = self.migration;
         let mut request = v1::ListAccountChangesRequest {
-            name: format!("{}/accounts/{id}", of.realm),
+            name: format!("{}/accounts/{id}", migration.realm),
             ..Default::default()
         };
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (complete_time.seconds, complete_time.nanos);
         let mut pending = Pending::default();
         loop {
-            let page = match of.client.list_account_changes(request.clone(), &of.call).await {
+            let page = match migration
+                .client
+                .list_account_changes(request.clone(), &migration.call)
+                .await
+            {
                 Err(error) if error.reason == "ACCOUNT_NOT_FOUND" => return Ok(pending),
                 page => page?,
             };

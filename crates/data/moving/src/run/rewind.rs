@@ -1,7 +1,7 @@
-//! Notices a cluster that has gone back in time, as after a start from a disk's snapshot.
+//! Detects a cluster that has been rewound, as by a start from a disk snapshot.
 //!
-//! The source notes the last change that both sides have had, the *witness*, which such a cluster
-//! may lack. After the switch, its new changes may also lie before the source's cursor.
+//! The source stores the last replicated change in the column `witness`. A rewound cluster may lack
+//! that change. After the switch, its new changes may also lie before the source's cursor.
 
 use std::time::Duration;
 
@@ -16,21 +16,22 @@ use crate::Attempt;
 use crate::session::Session;
 use crate::state::State;
 
-/// After this long, a stream may have connected again. An idle feed has a message every 5 s.
+/// After this long without a message, a stream may have reconnected to a rewound cluster. An idle
+/// feed has a message every 5 s.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(6);
 
-/// A change of an account.
+/// The last change that was replicated, in either direction.
 #[derive(PartialEq)]
-pub(super) struct Witness {
+pub(super) struct LastChange {
     name: String,
     revision: u64,
-    /// Empty before the switch. Only the move changes accounts then, so no revision comes twice.
+    /// Empty before the switch. Only the move writes then, so the revision identifies the change.
     time: String,
 }
 
-impl Witness {
+impl LastChange {
     pub(super) fn of_result(result: &v1::ImportItemResult) -> Self {
-        Witness {
+        LastChange {
             name: result.name.clone(),
             revision: result.revision,
             time: String::new(),
@@ -38,21 +39,21 @@ impl Witness {
     }
 
     pub(super) fn of_change(change: &v1::AccountChange) -> Self {
-        Witness {
+        LastChange {
             name: change.name.clone(),
             revision: change.revision,
             time: change.change_time.map(time_text).unwrap_or_default(),
         }
     }
 
-    /// The stored one, unless it is of an earlier cluster.
+    /// The stored change, unless it belongs to an earlier target cluster.
     fn stored(state: &State) -> Option<Self> {
         let mut words = state
             .witness
             .as_ref()?
             .strip_suffix(state.target.as_ref()?)?
             .split(' ');
-        Some(Witness {
+        Some(LastChange {
             name: words.next()?.to_owned(),
             revision: words.next()?.parse().ok()?,
             time: words.next()?.to_owned(),
@@ -61,8 +62,8 @@ impl Witness {
 }
 
 impl Session<'_> {
-    pub(super) async fn note_witness(&self, state: &State, last: Option<Witness>) -> Attempt<()> {
-        if let Some(Witness { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
+    pub(super) async fn store_last_change(&self, state: &State, last: Option<LastChange>) -> Attempt<()> {
+        if let Some(LastChange { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
                 .execute(sql, &[&format!("{name} {revision} {time} ")])
@@ -71,20 +72,20 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Fails for now if the cluster has gone back.
-    pub(crate) async fn check_witness(&self, state: &State) -> Attempt<()> {
-        let is_there = match Witness::stored(state) {
+    /// Fails with a transient error if the cluster has been rewound.
+    pub(crate) async fn require_no_rewind(&self, state: &State) -> Attempt<()> {
+        let is_there = match LastChange::stored(state) {
             Some(witness) => Box::pin(self.has(&witness)).await?,
             None => true,
         };
         match is_there && !Box::pin(self.would_skip(state)).await? {
             true => Ok(()),
-            false => self.has_gone_back().await,
+            false => self.report_rewind().await,
         }
     }
 
-    /// Voids the verification and the cursor, and fails for now.
-    pub(super) async fn has_gone_back(&self) -> Attempt<()> {
+    /// Invalidates the verification and the cursor, and fails with a transient error.
+    pub(super) async fn report_rewind(&self) -> Attempt<()> {
         let clear = State::read(self.db)
             .await?
             .witness
@@ -94,21 +95,21 @@ impl Session<'_> {
              epoch = epoch + (feed_cursor IS NOT NULL)::int, feed_cursor = NULL {clear}"
         );
         self.db.batch_execute(&sql).await?;
-        let why = "Holdfast has gone back in time, as after a start from a copy of its disk; `holdfast move verify` \
+        let why = "Holdfast has gone back in time, as after a start from a disk snapshot; `holdfast move verify` \
                    names the users that differ";
         // `run` reports only the first failure of an outage, which was the restart.
-        (self.of.notify)(&format!("warning: {why}"));
+        (self.migration.notify)(&format!("warning: {why}"));
         Err(Trouble::Passing(why.to_owned()))
     }
 
-    /// `true` also if that is no longer known.
-    async fn has(&self, witness: &Witness) -> Attempt<bool> {
-        let (of, name) = (self.of, &witness.name);
+    /// Whether the cluster has this change. Also `true` if its history no longer reaches that far.
+    async fn has(&self, witness: &LastChange) -> Attempt<bool> {
+        let (migration, name) = (self.migration, &witness.name);
         let request = v1::GetAccountRequest {
             name: name.clone(),
             ..Default::default()
         };
-        let is_new_enough = match Box::pin(of.client.get_account(request, &of.call)).await {
+        let is_new_enough = match Box::pin(migration.client.get_account(request, &migration.call)).await {
             Ok(found) => found
                 .account
                 .is_some_and(|account| account.revision >= witness.revision),
@@ -124,20 +125,25 @@ impl Session<'_> {
             ..Default::default()
         };
         loop {
-            let page = Box::pin(of.client.list_account_changes(request.clone(), &of.call)).await?;
+            let page = Box::pin(
+                migration
+                    .client
+                    .list_account_changes(request.clone(), &migration.call),
+            )
+            .await?;
             match page
                 .changes
                 .iter()
                 .find(|change| change.revision <= witness.revision)
             {
-                Some(change) => return Ok(Witness::of_change(change) == *witness),
+                Some(change) => return Ok(LastChange::of_change(change) == *witness),
                 None if page.next_page_token.is_empty() => return Ok(true),
                 None => request.page_token = page.next_page_token,
             }
         }
     }
 
-    /// Whether a change from after the source's time lies before its cursor.
+    /// Whether resuming from the cursor would skip a change that is later than `complete_time`.
     async fn would_skip(&self, state: &State) -> Attempt<bool> {
         let (Some(cursor @ [_, ..]), Some(time)) = (state.cursor.as_deref(), &state.complete_time) else {
             return Ok(false);
@@ -147,7 +153,7 @@ impl Session<'_> {
         match first_from(Start::StartTime(time)).await {
             Ok(None) => Ok(false),
             Ok(first) => Ok(first != first_from(Start::Cursor(cursor.to_vec().into())).await?),
-            // A trimmed log is sure of no time before its first change.
+            // A trimmed change log cannot start at a time before its first entry.
             Err(Trouble::Lasting(Error {
                 kind: ErrorKind::Cluster(cause),
                 ..
@@ -157,9 +163,9 @@ impl Session<'_> {
     }
 
     /// The first change of a stream that is later than `time`, if there is one yet.
-    async fn first_after(&self, start: Start, time: Timestamp) -> Attempt<Option<Witness>> {
-        let end = self.of.end_of_feed().await?.cursor;
-        let mut watch = self.of.watch_from(Some(start)).await?;
+    async fn first_after(&self, start: Start, time: Timestamp) -> Attempt<Option<LastChange>> {
+        let end = self.migration.end_of_feed().await?.cursor;
+        let mut watch = self.migration.watch_from(Some(start)).await?;
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (time.seconds, time.nanos);
         loop {
             let message = watch.next().await?;
@@ -168,7 +174,7 @@ impl Session<'_> {
                 .iter()
                 .find(|change| change.change_time.is_some_and(is_later));
             if first.is_some() || has_reached(&message.cursor, &end) {
-                return Ok(first.map(Witness::of_change));
+                return Ok(first.map(LastChange::of_change));
             }
         }
     }
