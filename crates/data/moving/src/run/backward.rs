@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_formats::json::{account_id, time_text};
@@ -26,8 +26,10 @@ use crate::state::{Phase, State};
 use crate::view::User;
 use crate::{Attempt, POLL, message_with_hint, protected, withheld};
 
-/// How many messages of the feed share a transaction. Each has about 256 KiB at most.
-const MESSAGES_MAX: usize = 4;
+/// A batch of the feed is full once it has this many messages, of about 256 KiB at most, and this
+/// many changes. Under steady traffic a message has one change, and a few per commit would lag.
+const BATCH_MESSAGES: usize = 4;
+const BATCH_CHANGES: usize = 256;
 
 /// Whether `cursor` is past the snapshot, and at or past `goal`.
 pub(crate) fn has_reached(cursor: &[u8], goal: &[u8]) -> bool {
@@ -91,14 +93,13 @@ impl Session<'_> {
             Phase::Closing => Some(migration.end_of_feed().await?.cursor),
             _ => None,
         };
-        let feed = match &first.cursor {
+        let mut feed = match &first.cursor {
             Some(cursor) => {
                 let next = async |mut watch: holdfast_client::Watch| Some((watch.next().await, watch));
                 stream::unfold(migration.watch(Some(cursor)).await?, next).boxed_local()
             }
             None => stream::pending().boxed_local(),
         };
-        let mut feed = feed.ready_chunks(MESSAGES_MAX);
         self.require_no_rewind(first).await?;
         let (mut checks, mut last_response) = (PeriodicChecks::new(), Instant::now());
         loop {
@@ -124,13 +125,16 @@ impl Session<'_> {
             if has_all {
                 return Box::pin(self.complete_return(state)).await;
             }
-            if let Ok(Some(messages)) = tokio::time::timeout(POLL, feed.next()).await {
+            if let Ok(Some(message)) = tokio::time::timeout(POLL, feed.next()).await {
                 if last_response.elapsed() > SILENCE_MAX {
                     self.require_no_rewind(&state).await?;
                 }
                 last_response = Instant::now();
-                let mut all = v1::WatchAccountsResponse::default();
-                for message in messages {
+                let (mut all, mut messages) = (message?, 1);
+                while (messages < BATCH_MESSAGES || all.changes.len() < BATCH_CHANGES)
+                    && let Some(Some(message)) = feed.next().now_or_never()
+                {
+                    messages += 1;
                     let message = message?;
                     all.changes.extend(message.changes);
                     (all.cursor, all.complete_time) = (message.cursor, message.complete_time);
