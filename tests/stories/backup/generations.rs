@@ -30,11 +30,19 @@ impl Site {
 
     /// A cluster that does not run yet, with its backups in this folder. Its file is `new.toml`.
     pub(crate) fn lay_out(&self, folder: &str) -> Cluster {
+        self.lay_out_with_interval(folder, Duration::from_secs(1))
+    }
+
+    /// The same with this interval of the log archive.
+    pub(super) fn lay_out_with_interval(&self, folder: &str, interval: Duration) -> Cluster {
+        let seconds = interval.as_secs();
         let (place, key) = (self.path().join(folder), self.path().join("key"));
         fs::create_dir_all(&place).unwrap();
         let cluster = Cluster::lay_out(Options {
             has_root_key: true,
-            extra: format!("[backup]\nplace = {place:?}\nkey_file = {key:?}\nlog_interval_seconds = 1\n"),
+            extra: format!(
+                "[backup]\nplace = {place:?}\nkey_file = {key:?}\nlog_interval_seconds = {seconds}\n"
+            ),
             ..Options::one_node()
         });
         fs::copy(cluster.config_path(1), self.path().join("new.toml")).unwrap();
@@ -112,6 +120,17 @@ impl Site {
 
     /// Follows a procedure of the manual with these variables. Returns the cluster and the output.
     pub(super) async fn follow(&self, title: &str, variables: &str, folder: &str) -> (Cluster, String) {
+        self.follow_with(title, variables, "", folder).await
+    }
+
+    /// The same with more options for the restore that comes last.
+    async fn follow_with(
+        &self,
+        title: &str,
+        variables: &str,
+        options: &str,
+        folder: &str,
+    ) -> (Cluster, String) {
         let page = include_str!("../../../docs/backups.md");
         let section = page.split_once(&format!("\n### {title}\n")).unwrap().1;
         let block = section
@@ -124,7 +143,9 @@ impl Site {
         assert!(block.lines().count() <= 5, "{block}");
         let (script, _) = block.split_once("holdfast serve --config new.toml").unwrap();
         let mut new = self.lay_out(folder);
-        let output = self.shell(&new, &format!("{variables}\n{script}")).await;
+        let output = self
+            .shell(&new, &format!("{variables}\n{} {options}", script.trim_end()))
+            .await;
         assert!(
             output.code == Some(0) && !output.stderr.contains("warning"),
             "{title}: {}",
@@ -292,8 +313,12 @@ async fn a_job_is_taken_back(site: &Site, b: Cluster) -> (Cluster, [&'static str
     .await;
     site.archived(&b, "second").await;
     // The old place leads to the new one.
-    let variables = format!("PLACE=first MOMENT={moment} OLD={}", b.cluster_id);
-    let (c, said) = site.follow("Go back to a moment", &variables, "second").await;
+    let variables = format!("PLACE=first MOMENT={moment}");
+    // The cluster still runs, although the manual says to stop it.
+    let fence = format!("--fence {}", b.cluster_id);
+    let (c, said) = site
+        .follow_with("Go back to a moment", &variables, &fence, "second")
+        .await;
     assert!(
         said.contains("repeat realms/default/accounts/dan deleted ") && said.contains(r#"actor="job7""#),
         "{said}"

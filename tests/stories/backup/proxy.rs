@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use holdfast_backup::Variables;
 use holdfast_tests::servers::S3_KEY;
@@ -17,6 +18,8 @@ pub(super) enum Fate {
     Pass,
     /// The proxy answers with this status, and this code of S3.
     Refuse(u16, &'static str),
+    /// The bucket answers it, but only after this time.
+    Delay(Duration),
     /// Nothing answers it.
     Hang,
     /// The connection ends before the bucket gets it.
@@ -98,6 +101,10 @@ async fn serve(client: TcpStream, bucket: SocketAddr, rule: Arc<Mutex<Rule>>) ->
             answer
                 .replacen("\r\n", "\r\netag: \"1\"\r\nx-goog-generation: 1\r\n", 1)
                 .into()
+        }
+        Fate::Delay(time) => {
+            tokio::time::sleep(time).await;
+            forward(bucket, &head, &body).await?
         }
         Fate::Pass | Fate::LoseAnswer | Fate::CutAnswer => forward(bucket, &head, &body).await?,
     };

@@ -15,7 +15,7 @@ use super::generations::{Site, now, start};
 const OFTEN: &str = "log_interval_seconds = 1\n";
 const NODES: [u64; 3] = [1, 2, 3];
 /// What systemd and the chart allow.
-const STOP_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 async fn three_nodes(site: &Site) -> Cluster {
     let (place, key) = (site.path().join("place"), site.path().join("key"));
@@ -39,12 +39,12 @@ async fn stop(cluster: &mut Cluster) {
 }
 
 /// The first command in backticks that begins with these words, without the program.
-fn hint(text: &str, words: &str) -> String {
+pub(super) fn hint(text: &str, words: &str) -> String {
     let (_, rest) = text.split_once(&format!("`holdfast {words}")).expect(text);
     format!("{words}{}", rest.split_once('`').unwrap().0)
 }
 
-fn request(id: &str, mut fields: Value) -> Value {
+pub(super) fn request(id: &str, mut fields: Value) -> Value {
     fields["name"] = json!(api::account_name(id));
     fields["requestId"] = json!(api::request_id());
     fields["context"] = json!({ "actor": "desk", "reason": "asked" });
@@ -123,7 +123,7 @@ async fn going_back_keeps_all_that_was_acknowledged_until_the_stop() {
     let done = writer.await.unwrap();
     assert!(done >= 3, "{done}");
 
-    let variables = format!("PLACE=place MOMENT={moment} OLD={}", old.cluster_id);
+    let variables = format!("PLACE=place MOMENT={moment}");
     let (new, said) = site.follow("Go back to a moment", &variables, "second").await;
     assert!(
         said.contains("the end is complete") && !said.contains("waiting for"),

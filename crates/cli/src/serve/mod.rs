@@ -282,6 +282,16 @@ mod tests {
     }
 
     #[test]
+    fn systemd_keeps_what_the_last_archive_needs_until_the_node_has_stopped() {
+        let unit = include_str!("../../../../cluster/holdfast.service");
+        let after = unit.lines().find(|line| line.starts_with("After=")).unwrap();
+        for target in ["network-online", "nss-lookup", "remote-fs"] {
+            assert!(after.contains(&format!("{target}.target")), "{target}");
+        }
+        assert!(unit.contains("\nTimeoutStopSec=60\n"));
+    }
+
+    #[test]
     fn a_node_without_file_descriptors_may_be_restarted() {
         let exit = |errno| fatal(1, &format!("reading failed: {}", std::io::Error::from(errno))).exit as u8;
         assert_eq!(exit(rustix::io::Errno::MFILE), 5);

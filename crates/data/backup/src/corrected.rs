@@ -83,6 +83,7 @@ impl LogArchive {
             // The moment is before the archive, so only a backup can have it.
             Some(_) => Ok(Moment::Time(time)),
             None => Err(BackupError::LogEnds {
+                location: self.location().to_owned(),
                 index: last.last,
                 time: time_text(last.time),
             }),

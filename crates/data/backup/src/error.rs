@@ -125,6 +125,8 @@ pub enum BackupError {
     /// The archived log ends before the wanted moment.
     #[error("the archived log ends at entry {index} of {time}, before that moment")]
     LogEnds {
+        /// The backup location with that log.
+        location: String,
         /// The last entry.
         index: u64,
         /// The time of the last entry, as RFC 3339.

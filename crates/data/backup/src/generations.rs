@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Each file is written once. So of two restores at the same time, only one gets the claim, and the
-//! clusters form a *line* that may lead from place to place.
+//! clusters form a *line* that may lead from place to place. `revision` corrects the restored state
+//! that `origin` and `ready` name.
 
 mod choice;
 mod fence;
@@ -16,6 +17,7 @@ mod file;
 mod kin;
 mod life;
 mod removal;
+mod revision;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,7 @@ use self::file::Filed;
 pub use self::kin::Kin;
 pub use self::life::Life;
 pub use self::removal::Removal;
+use self::revision::Revised;
 pub use self::summary::{Role, Summary};
 use crate::{BackupError, Keys, Obstacle, Place};
 
@@ -52,8 +55,8 @@ pub struct Descent {
     pub from: String,
     /// Where that state was read. `None`: from a node.
     pub from_place: Option<String>,
-    /// The last log entry of that state when the fence was raised. The newest state also gets what
-    /// was archived after that.
+    /// The last log entry of that state. Releases before 0.7.0 did not count the entries that were
+    /// archived after the fence was raised.
     pub log_index: u64,
     /// The term of that entry. The new cluster's own entries have later ones.
     pub log_term: u64,
@@ -104,6 +107,10 @@ struct Member {
     place: Place,
     origin: Filed<Descent>,
     attempts: BTreeMap<u64, Attempt>,
+    /// The number of revisions of these files.
+    revisions: u64,
+    /// By restored cluster, why the last revision of its state cannot be trusted.
+    doubted_states: BTreeMap<String, String>,
 }
 
 impl Member {
@@ -113,23 +120,41 @@ impl Member {
             place: place.clone(),
             origin: Filed::Absent,
             attempts: BTreeMap::new(),
+            revisions: 0,
+            doubted_states: BTreeMap::new(),
         };
-        for name in &place.files(directory).await? {
+        let names = place.files(directory).await?;
+        for name in &names {
             if name == ORIGIN {
-                member.origin = file::read(place, directory, name, keys).await?;
+                member.origin = member.read_descent((directory, name), &names, keys).await?;
             } else if let Some((Ok(number), kind)) =
                 name.split_once('-').map(|(one, kind)| (one.parse(), kind))
             {
-                let attempt = member.attempts.entry(number).or_default();
+                let mut attempt = member.attempts.remove(&number).unwrap_or_default();
                 match kind {
                     "claim" => attempt.claim = file::read(place, directory, name, keys).await?,
-                    "ready" => attempt.ready = file::read(place, directory, name, keys).await?,
+                    "ready" => attempt.ready = member.read_descent((directory, name), &names, keys).await?,
                     "lift" => attempt.lift = file::read(place, directory, name, keys).await?,
                     _ => {}
                 }
+                member.attempts.insert(number, attempt);
             }
         }
         Ok(member)
+    }
+
+    /// Reads `origin` or `ready` with its last revision. `names` are all files in its directory.
+    async fn read_descent(
+        &mut self,
+        file: (&str, &str),
+        names: &[String],
+        keys: &Keys,
+    ) -> Result<Filed<Descent>, BackupError> {
+        let revised = Revised::read(&self.place, file, names, keys).await?;
+        let id = revised.descent.value().map(|descent| descent.cluster_id.clone());
+        self.revisions += revised.number;
+        self.doubted_states.extend(id.zip(revised.doubt));
+        Ok(revised.descent)
     }
 
     /// Only this one counts, because a claim needs all earlier ones lifted.
@@ -138,10 +163,16 @@ impl Member {
     }
 
     /// How much it knows. Of two copies of a place, the one that knows more counts.
-    fn knowledge(&self) -> (usize, bool, bool, bool) {
+    fn knowledge(&self) -> (usize, bool, bool, bool, u64) {
         let has = |file: fn(&Attempt) -> bool| self.last().is_some_and(file);
         let (lift, ready) = (has(|one| one.lift.exists()), has(|one| one.ready.exists()));
-        (self.attempts.len(), lift, ready, self.origin.exists())
+        (
+            self.attempts.len(),
+            lift,
+            ready,
+            self.origin.exists(),
+            self.revisions,
+        )
     }
 
     /// The replacements whose fences were lifted, with what is known about them.
@@ -350,6 +381,13 @@ impl Generations {
                     next.cluster_id
                 ));
             }
+            let mut members = self.members.values();
+            if let Some(why) = members.find_map(|one| one.doubted_states.get(&next.cluster_id)) {
+                let id = &next.cluster_id;
+                line.gaps.push(format!(
+                    "the state that cluster {id} began with is not known: {why}"
+                ));
+            }
             line.clusters.push(next.cluster_id);
         }
     }
@@ -388,7 +426,13 @@ impl Generations {
         place.store.share(&directory).await
     }
 
-    /// What an earlier attempt to restore this cluster has stored. It cannot be changed.
+    /// Corrects the restored state in the file of [`Generations::write_origin`], if it has changed.
+    pub async fn revise_origin(&self, place: &Place, descent: &Descent) -> Result<(), BackupError> {
+        let directory = format!("{DIRECTORY}{}", descent.cluster_id);
+        revision::record(place, (&directory, ORIGIN), descent, &self.keys).await
+    }
+
+    /// What an earlier attempt to restore this cluster has stored. Only its state can be changed.
     pub fn earlier_attempt(&self, new_id: &str) -> Option<&Descent> {
         let fences = self.members.values().filter_map(|one| one.last()?.standing());
         let origins = self.members.values().filter_map(|one| one.origin.value());

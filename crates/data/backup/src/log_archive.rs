@@ -157,6 +157,11 @@ impl LogArchive {
         LogArchive { place, directory }
     }
 
+    /// The backup location, as the user wrote it.
+    pub(crate) fn location(&self) -> &str {
+        self.place.shown()
+    }
+
     /// All files, in the order of their first entries.
     pub async fn files(&self) -> Result<Vec<LogFile>, BackupError> {
         self.list(None, |_| true).await

@@ -59,7 +59,7 @@ pub async fn restore(
     let log = match until {
         Some(until) => {
             let log = Continuation::after(position.index, &archive.files().await?);
-            check(&log, until, manifest, shard)?;
+            check(place, &log, until, manifest, shard)?;
             Some((until, log))
         }
         None => None,
@@ -104,6 +104,7 @@ pub async fn restore(
         _ if replayed.is_complete => Ok(replayed),
         Some(gap) => Err(lacks(gap, manifest)),
         None => Err(BackupError::LogEnds {
+            location: place.shown().to_owned(),
             index: replayed.position.index,
             time: time_text(replayed.restored.state().stamp.millis()),
         }),
@@ -142,9 +143,16 @@ impl Reach {
         let files = archive.files().await?;
         reach.has_log = !files.is_empty();
         let log = Continuation::after(shard.log_index, &files);
-        check(&log, until, manifest, shard)?;
+        check(place, &log, until, manifest, shard)?;
         if let Moment::Time(time) = until {
-            reach.doubt = check(&log, Moment::Time(time.plus(SLACK_MS + 1)), manifest, shard).err();
+            reach.doubt = check(
+                place,
+                &log,
+                Moment::Time(time.plus(SLACK_MS + 1)),
+                manifest,
+                shard,
+            )
+            .err();
         }
         let has_moment = |file: &&LogFile| match until {
             Moment::Index(index) => file.last >= index,
@@ -230,6 +238,7 @@ async fn load(
 /// Returns an error if the archive certainly ends before the wanted moment. This saves loading the
 /// backup in vain.
 fn check(
+    place: &Place,
     log: &Continuation,
     until: Moment,
     manifest: &Manifest,
@@ -250,6 +259,7 @@ fn check(
         _ if is_reached => Ok(()),
         Some(gap) => Err(lacks(gap, manifest)),
         None => Err(BackupError::LogEnds {
+            location: place.shown().to_owned(),
             index: last_index,
             time: last.map_or_else(|| shard.log_time.clone(), |last| time_text(last.time)),
         }),

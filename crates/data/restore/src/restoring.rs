@@ -259,15 +259,32 @@ impl Restore<'_> {
         }
     }
 
+    /// Records the state that the new cluster really begins with. It may differ from the one that
+    /// was stored before the wait at the fence, or by an earlier attempt.
+    async fn record_final_state(&self, copied: &Copied, descent: &mut Descent) -> Result<(), BackupError> {
+        (descent.log_index, descent.log_term) = (copied.position.index, copied.position.term);
+        descent.log_time = copied.state.stamp.millis();
+        if let Some(place) = &self.asked.new_place {
+            self.asked.generations.revise_origin(place, descent).await?;
+        }
+        match &self.fence {
+            Some(fence) => fence.revise(descent).await,
+            None => Ok(()),
+        }
+    }
+
     /// Repeats the later changes, and founds the cluster.
     async fn finish(
         &self,
         copied: Copied,
         judged: Judged,
         reading: Reading<'_>,
-        descent: Option<Descent>,
+        mut descent: Option<Descent>,
         around: &mut dyn Surroundings,
     ) -> Result<Report, BackupError> {
+        if let Some(descent) = &mut descent {
+            Box::pin(self.record_final_state(&copied, descent)).await?;
+        }
         let order = self.asked.order;
         let mut state = match &copied.restored {
             Some(restored) => restored.amend(copied.position).await?,

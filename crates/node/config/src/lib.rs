@@ -645,8 +645,8 @@ pub struct BackupSection {
     /// Interval between two full backups, hours. With 0, there is only the first one, and one after
     /// a gap in the archived log or a new key. Default: 24.
     pub full_interval_hours: u64,
-    /// How often new log entries are archived, seconds. If all nodes are lost, the changes since
-    /// the last archived entry are lost with them. Default: 60.
+    /// New log entries are archived within this time, seconds. It is the recovery point objective
+    /// (RPO): if all nodes are lost, newer changes may be lost with them. Default: 60.
     pub log_interval_seconds: u64,
     /// Number of past days of which any moment can be restored. Older scheduled backups are
     /// deleted. 0 means that all are kept. Default: 30.

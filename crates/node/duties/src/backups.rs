@@ -1,27 +1,28 @@
 //! Scheduled backups, if the configuration has `[backup]`.
 //!
-//! Nodes do not agree on who makes them. Each looks at the archive of the log regularly, and
-//! continues it if it is the first in turn, or if those before it make no progress (`archiver`). If
-//! two nodes archive the same entries, this costs a little time and nothing else. The node that
-//! archives the log also makes the full backups (`full`) when they are due (`due`). A node
-//! continues its own backup after an interruption (`copy`).
+//! Nodes do not agree on who makes them. Each checks the log archive regularly (`archiver`), and
+//! continues it when its turn has come (`turn`). If two nodes archive the same entries, this costs
+//! a little time and nothing else. The node that archives the log also makes the full backups
+//! (`full`) when they are due (`due`). A node continues its own backup after an interruption
+//! (`copy`).
 //!
 //! Both read the key file again for everything that they write, so the key can be replaced while
 //! the node runs. A full backup then follows, so that the new key alone restores the newest state.
 
+mod alarm;
 mod archiver;
 mod copy;
 mod due;
 mod full;
 mod record;
+mod turn;
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Key, LogFile, Place, Workers, time_text};
-use holdfast_node_base::alarms::Condition;
+use holdfast_backup::{BackupError, Key, LogFile, Place, Workers};
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::metric_definitions::{
     BACKUP_INTERVAL_SECONDS, BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS,
@@ -33,9 +34,10 @@ use holdfast_node_shard::node::Node;
 use holdfast_node_streams::Streams;
 use holdfast_storage::engine::EngineError;
 use holdfast_types::Millis;
-use holdfast_wire::v1;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
+pub use self::alarm::condition;
 pub use self::archiver::archive_log;
 pub(crate) use self::archiver::finish_log;
 pub use self::full::make_full_backups;
@@ -43,11 +45,6 @@ pub use self::record::backup_message;
 
 /// Maximum number of remembered digests. There is one per second.
 const DIGESTS_MAX: usize = 100_000;
-/// The alarm is raised if the newest archived entry is older than this, milliseconds, and also
-/// older than [`LATE_INTERVALS`].
-const LATE_MS: u64 = 300_000;
-/// The other limit of the same alarm, in intervals of the archive (`log_interval_seconds`).
-const LATE_INTERVALS: u64 = 5;
 
 /// What this node knows about the backups of its cluster.
 pub struct Backups {
@@ -56,6 +53,8 @@ pub struct Backups {
     calls: Arc<Calls>,
     streams: Arc<Streams>,
     archive: Archive,
+    /// The client of the backup location, once it could be opened.
+    location: OnceLock<Place>,
 }
 
 impl Backups {
@@ -66,12 +65,39 @@ impl Backups {
             calls: streams.calls.clone(),
             streams: streams.clone(),
             archive: Archive::default(),
+            location: OnceLock::new(),
         }
     }
 
     /// The last moment that the archived log reaches, as far as this node knows.
     pub fn archived_until(&self) -> Option<Millis> {
-        self.archive.lock().archived_until()
+        self.archive.lock().end.as_ref().map(|end| end.time)
+    }
+
+    /// The age of the newest archived entry. `None`: this node has applied no later entry, so it
+    /// has nothing to archive. An empty archive is as old as this process.
+    fn backlog_age(&self) -> Option<Duration> {
+        let (applied, now) = (self.shard.group.applied_index(), self.shard.steady_now());
+        let mut state = self.archive.lock();
+        let (last, time) = state
+            .newest
+            .as_ref()
+            .map_or((0, now), |file| (file.last, file.time));
+        // If the cluster's clock was set back, the entry seems younger than it is.
+        let known_for = state.newest_since.get_or_insert_with(Instant::now).elapsed();
+        let age = known_for.max(Duration::from_millis(now.0.saturating_sub(time.0)));
+        (applied > last).then_some(age)
+    }
+
+    /// The client for the location with this name, which the configuration has for the backups or
+    /// the ledger. A new client would have to fetch credentials and connect again. It would also
+    /// take an outage for a wrong address, and a lost mount for an empty folder.
+    pub(crate) fn location(&self, name: &str) -> Result<Place, BackupError> {
+        if let Some(location) = self.location.get() {
+            return Ok(location.clone());
+        }
+        let opened = Place::open(name)?;
+        Ok(self.location.get_or_init(|| opened).clone())
     }
 }
 
@@ -87,6 +113,12 @@ struct State {
     is_archiver: bool,
     /// The file with the newest archived entry. It has this node's history.
     end: Option<LogFile>,
+    /// The same file, even if this node has not compared it with its own log yet.
+    newest: Option<LogFile>,
+    /// When this node first saw `newest`.
+    newest_since: Option<Instant>,
+    /// Since when the archive has been late without a break.
+    late_since: Option<Instant>,
     /// Why this node could not look at the archive or continue it the last time.
     log_problem: Option<Problem>,
     /// Whether another node archives the log with another key.
@@ -95,12 +127,6 @@ struct State {
     full_problem: Option<String>,
     /// Why expired backups are still there.
     deletion_problem: Option<String>,
-}
-
-impl State {
-    fn archived_until(&self) -> Option<Millis> {
-        self.end.as_ref().map(|end| end.time)
-    }
 }
 
 /// Why a backup was not made.
@@ -177,7 +203,7 @@ async fn open_place(backups: &Backups, section: &BackupSection, priority: Priori
         async move { streams.node.budget.run(priority, (), |()| work()).await.1 }
     });
     loop {
-        match Place::open(&section.place) {
+        match backups.location(&section.place) {
             Ok(place) => return place.with_workers(workers),
             Err(error) => backups.archive.note_log_problem(Some(error.into())),
         }
@@ -232,8 +258,17 @@ impl Archive {
         (found.0 >= first).then_some(*found)
     }
 
+    /// Notes the file with the newest entry in the archive.
+    fn note_newest(&self, file: Option<&LogFile>) {
+        let mut state = self.lock();
+        if state.newest.as_ref() != file {
+            (state.newest, state.newest_since) = (file.cloned(), Some(Instant::now()));
+        }
+    }
+
     /// Notes how far the log is archived, and forgets the digests up to there.
     fn note_archived(&self, end: &LogFile, is_archiver: bool) {
+        self.note_newest(Some(end));
         let mut state = self.lock();
         state.digests.retain(|(noted, _)| *noted > end.last);
         state.end = Some(end.clone());
@@ -251,57 +286,13 @@ pub fn record(backups: &Backups) {
     metrics::gauge!(BACKUP_INTERVAL_SECONDS).set(full_interval(section).as_secs_f64());
     let (index, state) = backups.shard.group.applied();
     backups.archive.note_digest(index, state.digest);
+    alarm::track_lateness(backups, Duration::from_secs(section.log_interval_seconds));
     let until = backups.archived_until();
     let age_ms = until.map(|until| backups.shard.steady_now().0.saturating_sub(until.0));
     let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
         Duration::from_millis(age_ms).as_secs_f64()
     });
     metrics::gauge!(LOG_ARCHIVE_AGE_SECONDS).set(age_s);
-}
-
-/// The alarm about backups.
-pub fn condition(backups: &Backups) -> Option<Condition> {
-    let section = backups.node.config.backup.as_ref()?;
-    let state = backups.archive.lock();
-    let limit_ms = LATE_MS.max(section.log_interval_seconds * 1_000 * LATE_INTERVALS);
-    let since = state
-        .archived_until()
-        .max(Some(backups.node.started_wall))
-        .unwrap_or_default();
-    let mut found = Vec::new();
-    if since.plus(limit_ms) < backups.shard.steady_now() {
-        let until = state.archived_until().map(time_text);
-        let until = until.map_or("nothing of the log is archived".into(), |until| {
-            format!("the log is archived only until {until}")
-        });
-        let why = state.log_problem.as_ref();
-        let why = why.map_or("no node continues the archive".into(), Problem::to_string);
-        found.push(format!("{until}: {why}"));
-    } else if let Some(why) = state.log_problem.as_ref().filter(|why| why.needs_operator()) {
-        // Other nodes may hide this until it is this node's turn.
-        found.push(why.to_string());
-    }
-    if state.has_other_key {
-        found.push(
-            "another node archives the log with another backup.key_file, so no single key restores the cluster; \
-             keep both keys, and give all nodes the same"
-                .into(),
-        );
-    }
-    if let Some(why) = &state.full_problem {
-        found.push(format!("the last full backup failed: {why}"));
-    }
-    if let Some(why) = &state.deletion_problem {
-        found.push(format!(
-            "expired backups are still there, with the accounts that were purged since (if something else deletes \
-             them, set backup.keep_days = 0): {why}"
-        ));
-    }
-    (!found.is_empty()).then(|| Condition {
-        kind: v1::AlarmKind::BackupFails,
-        member: None,
-        what: found.join("; "),
-    })
 }
 
 #[cfg(test)]

@@ -1,19 +1,21 @@
-//! A voter that stops archives the rest of its ledger and its log, and notes that in the place.
-//! A restore learns from these notes whether it has all that the cluster has acknowledged.
+//! A voter that shuts down archives the rest of its ledger and its log, and records its stop in the
+//! backup location. These records tell a restore whether it has every acknowledged write.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Place, Stop, Stops, time_text};
+use holdfast_backup::{BackupError, Patience, Place, Stop, Stops, time_text};
 use holdfast_markers::planted;
 use holdfast_node_shard::Shard;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::backups::{self, Backups, Problem};
 use crate::privacy;
 
-/// How long a stop waits for the place.
-const LAST_ARCHIVE: Duration = Duration::from_secs(5);
+/// If the last archive takes longer than this, the node already logs the remedy. A supervisor with
+/// a short grace period may kill it before the deadline.
+const SLOW_ARCHIVE: Duration = Duration::from_secs(5);
 /// A place that does not answer must not keep a node from starting.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 /// The longest pause between two looks at this node's note.
@@ -56,46 +58,78 @@ fn stops(shard: &Shard, place: &Place) -> Stops {
     Stops::new(place, &shard.node.cluster_id().to_string())
 }
 
-/// Archives what the node has applied. It must have left its group, so that it acknowledges no
-/// more.
-pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>) {
+/// Archives what the node has applied, and gives up at the deadline. The node must have left its
+/// group, so that it acknowledges no more writes.
+pub async fn archive_rest(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: Instant) {
     let (config, status) = (&shard.node.config, shard.group.status());
     let is_voter = status.voter_sets.iter().flatten().any(|id| *id == status.node_id);
-    let Some(place) = config.ledger_place().filter(|_| is_voter) else {
+    let Some(location) = config.ledger_place().filter(|_| is_voter) else {
         return;
     };
-    // A mount that hangs can block a task, so the clock runs in another one.
-    let mut task = tokio::spawn(store(shard.clone(), backups.clone(), place.to_owned()));
-    let why = match timeout(LAST_ARCHIVE, &mut task).await {
-        Ok(Ok(Ok(log_index))) => {
-            return tracing::info!(
-                log_index,
-                "the backup place has all that this node has acknowledged"
-            );
-        }
-        Ok(Ok(Err(problem))) => problem.to_string(),
-        Ok(Err(panic)) => panic.to_string(),
-        Err(_) => format!("it took more than {LAST_ARCHIVE:?}"),
+    let warn = |why: &str| {
+        tracing::warn!(
+            why,
+            archived_until = backups.archived_until().map(time_text),
+            applied_until = time_text(shard.group.state().stamp.millis()),
+            "the backup place may lack this node's last changes; before a restore, run `holdfast backup archive {} {}`",
+            holdfast_backup::shell_word(location),
+            holdfast_backup::shell_word(&config.node.data_dir.to_string_lossy()),
+        );
     };
-    task.abort();
-    tracing::warn!(
-        why,
-        archived_until = backups.archived_until().map(time_text),
-        applied_until = time_text(shard.group.state().stamp.millis()),
-        "the backup place may lack this node's last changes; before a restore, run `holdfast backup archive {} {}`",
-        holdfast_backup::shell_word(place),
-        holdfast_backup::shell_word(&config.node.data_dir.to_string_lossy()),
-    );
+    let mut storing = pin!(store_until(shard, backups, location, deadline));
+    let stored = match timeout(SLOW_ARCHIVE, &mut storing).await {
+        Ok(stored) => stored,
+        Err(_) => {
+            let left_s = deadline.saturating_duration_since(Instant::now()).as_secs();
+            warn(&format!(
+                "the last archive is slow; the node keeps trying for {left_s} s"
+            ));
+            storing.await
+        }
+    };
+    match stored {
+        Ok(log_index) => tracing::info!(
+            log_index,
+            "the backup place has all that this node has acknowledged"
+        ),
+        Err(why) => warn(&why),
+    }
 }
 
-/// Returns the last archived entry.
-async fn store(shard: Arc<Shard>, backups: Arc<Backups>, place: String) -> Result<u64, Problem> {
-    let (shard, backups, place) = (&*shard, &*backups, &*place);
-    let (place, (log_index, state)) = (Place::open(place)?.briefly(), shard.group.applied());
+/// Calls [`store`], and once more after half of the time, because a single request can hang for
+/// minutes. The second attempt continues after the files of the first.
+async fn store_until(
+    shard: &Arc<Shard>,
+    backups: &Arc<Backups>,
+    location: &str,
+    deadline: Instant,
+) -> Result<u64, String> {
+    let began = Instant::now();
+    let time = deadline.saturating_duration_since(began);
+    for end in [began + time / 2, deadline] {
+        // A mount that hangs can block a task, so the timer runs in another one.
+        let mut task = tokio::spawn(store(shard.clone(), backups.clone(), location.to_owned()));
+        match timeout_at(end, &mut task).await {
+            Ok(Ok(stored)) => return stored.map_err(|problem| problem.to_string()),
+            Ok(Err(panic)) => return Err(panic.to_string()),
+            Err(_) => task.abort(),
+        }
+    }
+    Err(format!("it took more than {} s", time.as_secs()))
+}
+
+/// Returns the last archived entry. Failed requests are retried until the caller gives up.
+async fn store(shard: Arc<Shard>, backups: Arc<Backups>, location: String) -> Result<u64, Problem> {
+    let (shard, backups) = (&*shard, &*backups);
+    let patience = Patience::default()
+        .reporting(|error| tracing::warn!(%error, "a request for the last archive failed, and is retried"));
+    let place = backups.location(&location)?.with_patience(patience);
+    let (log_index, state) = shard.group.applied();
     if !planted!("stop-archives-nothing") {
-        // The log is worth having even if the ledger cannot be written.
-        let ledger = privacy::ledger::finish(shard, &place).await;
-        backups::finish_log(backups, &place).await?;
+        // Each is worth having even if the other cannot be written.
+        let ledger = privacy::ledger::finish(shard, &place);
+        let (ledger, log) = futures::join!(ledger, backups::finish_log(backups, &place));
+        log?;
         ledger?;
     }
     let status = shard.group.status();

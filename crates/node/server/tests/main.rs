@@ -9,6 +9,7 @@
 mod access;
 mod addresses;
 mod background;
+mod backup_alarm;
 mod batched_calls;
 mod batches;
 mod changes;

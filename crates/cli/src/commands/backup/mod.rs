@@ -21,7 +21,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use holdfast_backup::{BackupError, Key, Keys, Manifest, Obstacle, Patience, Place, Trouble, Wanted};
+use holdfast_backup::{
+    BackupError, Key, Keys, Manifest, Obstacle, Patience, Place, Trouble, Wanted, shell_word,
+};
 use holdfast_consensus::{NewCluster, ReplayError, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
@@ -200,9 +202,12 @@ pub(super) fn failed(error: BackupError) -> Failure {
             "a second cluster with the same id may have continued the archive. Earlier moments are not affected: try \
              --to-index or --to-time, or name a backup to get it as it is",
         ),
-        BackupError::LogEnds { .. } => {
-            failure.hint("leave out the moment to get the newest state that there is")
-        }
+        BackupError::LogEnds { location, .. } => failure.hint(format!(
+            "if the cluster has crashed, run `holdfast backup archive {} DATA_DIR` for each data directory that is \
+             left, and try again; if it still runs, wait for backup.log_interval_seconds; otherwise leave out the \
+             moment to get the newest archived state",
+            shell_word(&location)
+        )),
         _ => failure,
     }
 }

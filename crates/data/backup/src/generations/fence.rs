@@ -10,7 +10,7 @@ use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
 use super::life::LOOK;
-use super::{DIRECTORY, Descent, Generations, Life, Mark, Member, file};
+use super::{DIRECTORY, Descent, Generations, Life, Mark, Member, file, revision};
 use crate::{BackupError, Keys, Ledger, LogArchive, Obstacle, Place, shell_word, time_text};
 
 const OVERRIDE: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
@@ -213,6 +213,15 @@ impl Fence {
                     "find out who did that; if this restore is still wanted, run it again",
                 ));
             }
+        }
+        Ok(())
+    }
+
+    /// Corrects the restored state in the files of [`Fence::raise`], if it has changed.
+    pub async fn revise(&self, descent: &Descent) -> Result<(), BackupError> {
+        for old in &self.olds {
+            let name = (&*old.directory(), &*old.file("ready"));
+            revision::record(&old.place, name, descent, &self.keys).await?;
         }
         Ok(())
     }

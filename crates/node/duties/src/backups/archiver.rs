@@ -1,4 +1,4 @@
-//! Copies committed log entries to the backup place. [`super`] explains which node does this.
+//! Copies committed log entries to the backup location. [`Turn`] decides which node does this.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,18 @@ use holdfast_storage::schema::ledger;
 use holdfast_types::NodeId;
 use tokio::time::Instant;
 
+use super::turn::Turn;
 use super::{Problem, open_place, present_key};
 use crate::TICK;
 use crate::backups::Backups;
 
 /// A file ends once it has this many bytes, before compression.
 const FILE_BYTES: usize = 32 << 20;
-/// If this node's log lacks the next entry, it looks this many times whether another node has
-/// archived the entry. Then it leaves a gap in the archive.
-const LOOKS_BEFORE_A_GAP: u32 = 10;
+/// If this node's log lacks the next entry, it waits this many intervals for another node to
+/// archive the entry. Then it leaves a gap in the archive.
+const INTERVALS_BEFORE_A_GAP: u32 = 10;
+/// The pause between two checks of an archive that is due, but was not continued.
+const RETRY: Duration = Duration::from_secs(5);
 /// How long this node waits to catch up, if the archive is ahead of it.
 const CATCH_UP: Duration = Duration::from_secs(2);
 /// How long the archive of a new cluster waits for its ledger.
@@ -31,15 +34,17 @@ pub async fn archive_log(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };
-    let pause = Duration::from_secs(section.log_interval_seconds);
     // Each look continues where the last one has failed. With a lower priority, the archive would
     // fall behind on a busy node.
     let place = open_place(&backups, section, Priority::Normal).await.briefly();
     let mut archiver = Archiver::new(&backups, section, place);
     loop {
-        let looked = archiver.look().await;
-        backups.archive.note_log_problem(looked.err());
-        tokio::time::sleep(pause).await;
+        archiver.track_voters();
+        if archiver.needs_look() {
+            let looked = archiver.look().await;
+            backups.archive.note_log_problem(looked.err());
+        }
+        tokio::time::sleep(TICK).await;
     }
 }
 
@@ -56,11 +61,10 @@ pub(crate) async fn finish_log(backups: &Backups, place: &Place) -> Result<(), P
         }
         (archiver.is_same_history, archiver.end) = (state.end.is_some(), state.end.clone());
     }
-    let (applied, state) = backups.shard.group.applied();
+    let applied = backups.shard.group.applied_index();
     if archiver.reaches(applied).await? {
         return Ok(());
     }
-    backups.archive.note_digest(applied, state.digest);
     let mut continued = Ok(());
     if archiver.find_end(Duration::ZERO).await? {
         continued = archiver.continue_archive(Pace::new(f64::INFINITY)).await;
@@ -85,8 +89,17 @@ struct Archiver<'c> {
     end: Option<LogFile>,
     /// Whether this node has written that file.
     is_mine: bool,
-    /// How many times in a row this node found that no other node had continued the archive.
-    quiet_looks: u32,
+    /// For how long this node has seen no new file. Time during which it could not check the
+    /// archive does not count, because the other nodes probably could not write it either.
+    stalled: Duration,
+    /// When `stalled` was last updated. `None`: the last check has failed.
+    stalled_updated: Option<Instant>,
+    /// When the last check began.
+    last_look: Option<Instant>,
+    /// The voters, as of the last second.
+    voters: Vec<NodeId>,
+    /// Whether this node must archive now, out of turn, because the voters have changed.
+    is_urgent: bool,
     /// How many new files in a row had another key than this node's.
     files_with_other_key: u32,
 }
@@ -102,7 +115,11 @@ impl<'c> Archiver<'c> {
             is_same_history: false,
             end: None,
             is_mine: false,
-            quiet_looks: 0,
+            stalled: Duration::ZERO,
+            stalled_updated: None,
+            last_look: None,
+            voters: Vec::new(),
+            is_urgent: false,
             files_with_other_key: 0,
         }
     }
@@ -127,22 +144,63 @@ impl<'c> Archiver<'c> {
         }
     }
 
-    /// Looks how far the log is archived, and continues the archive if it is this node's turn.
+    fn interval(&self) -> Duration {
+        Duration::from_secs(self.section.log_interval_seconds)
+    }
+
+    /// After a change of voters, the old voters archive at once. A new voter lacks the entries
+    /// before its snapshot, and the nodes that have them may be removed next.
+    fn track_voters(&mut self) {
+        let status = self.backups.shard.group.status();
+        let old = std::mem::replace(&mut self.voters, voters(&status));
+        if old != self.voters && old.contains(&status.node_id) {
+            (self.is_urgent, self.last_look) = (true, None);
+        }
+    }
+
+    fn turn(&self) -> Turn {
+        let status = self.backups.shard.group.status();
+        Turn::new(status.node_id, status.leader, &self.voters, self.interval())
+    }
+
+    /// The age of the newest archived entry, if there are later ones. A new archive is due at once.
+    fn age(&self) -> Option<Duration> {
+        let age = self.backups.backlog_age()?;
+        Some(if self.end.is_some() { age } else { Duration::MAX })
+    }
+
+    /// A node checks the archive when its turn begins, and at least once per interval.
+    fn needs_look(&self) -> bool {
+        let since = self.last_look.map_or(Duration::MAX, |last| last.elapsed());
+        if since >= self.interval() {
+            return true;
+        }
+        let state = self.backups.archive.lock();
+        let is_hopeless = state.log_problem.as_ref().is_some_and(Problem::needs_operator);
+        drop(state);
+        let is_due = |age| self.is_urgent || self.turn().has_begun(age, self.stalled + since);
+        since >= RETRY && !is_hopeless && self.age().is_some_and(is_due)
+    }
+
+    /// Checks how far the log is archived, and continues the archive if it is this node's turn.
     async fn look(&mut self) -> Result<(), Problem> {
+        self.last_look = Some(Instant::now());
         if unlucky!("backup.place-out-of-reach") || !self.find_end(FIRST_LEDGER).await? {
             return Ok(());
         }
-        let patience = patience(&self.backups.shard.group.status(), self.is_mine);
-        if patience.is_none_or(|looks| self.quiet_looks < looks) {
-            return Ok(());
+        let age = self.age().unwrap_or_default();
+        if self.is_urgent || self.turn().allows_writing(age, self.stalled) {
+            let pace = Pace::new(self.section.rate_mb_max as f64);
+            self.continue_archive(pace).await?;
+            self.is_urgent = false;
         }
-        self.continue_archive(Pace::new(self.section.rate_mb_max as f64))
-            .await
+        Ok(())
     }
 
     /// Finds the end of the archive, and checks that this node may continue it. `false`: it cannot
     /// tell yet. A new archive waits for its ledger for at most `first_ledger`.
     async fn find_end(&mut self, first_ledger: Duration) -> Result<bool, Problem> {
+        let stalled_updated = self.stalled_updated.take();
         if self.backups.shard.group.founding().is_none() {
             return Ok(false);
         }
@@ -153,6 +211,7 @@ impl<'c> Archiver<'c> {
         }
         let applied = self.backups.shard.group.applied_index();
         let end = self.archive.newest(self.end.as_ref(), applied).await?;
+        self.backups.archive.note_newest(end.as_ref());
         if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
             && !self.compare(end, is_reserved).await?
         {
@@ -163,15 +222,15 @@ impl<'c> Archiver<'c> {
             self.await_ledger(first_ledger).await;
             self.backups.shard.reserve_place(&self.place).await?;
         }
-        if end == self.end {
-            self.quiet_looks = self.quiet_looks.saturating_add(1);
+        let is_new = end != self.end;
+        if is_new {
+            (self.end, self.is_mine, self.stalled) = (end, false, Duration::ZERO);
         } else {
-            self.end = end;
-            self.is_mine = false;
-            self.quiet_looks = 0;
+            self.stalled += stalled_updated.map_or(Duration::ZERO, |time| time.elapsed());
         }
+        self.stalled_updated = Some(Instant::now());
         self.note_end();
-        self.check_key().await?;
+        self.check_key(is_new).await?;
         Ok(true)
     }
 
@@ -222,8 +281,9 @@ impl<'c> Archiver<'c> {
         }
     }
 
-    /// Checks that this node could continue the archive, also if it is not its turn.
-    async fn check_key(&mut self) -> Result<(), Problem> {
+    /// Checks that this node could continue the archive, also if it is not its turn. `is_new`: the
+    /// last file was written since the previous check.
+    async fn check_key(&mut self, is_new: bool) -> Result<(), Problem> {
         let key = present_key(self.section)?;
         let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {
             None => None,
@@ -239,7 +299,7 @@ impl<'c> Archiver<'c> {
         };
         let fingerprint = encryption.and_then(|one| one.key_fingerprint);
         self.files_with_other_key = match fingerprint.is_some_and(|one| one != key.fingerprint()) {
-            true => self.files_with_other_key + u32::from(self.quiet_looks == 0),
+            true => self.files_with_other_key + u32::from(is_new),
             false => 0,
         };
         // One such file is usual after a change of the key.
@@ -256,6 +316,8 @@ impl<'c> Archiver<'c> {
 
     /// Archives what this node has applied since the end of the archive.
     async fn continue_archive(&mut self, mut pace: Pace) -> Result<(), Problem> {
+        let (applied, state) = self.backups.shard.group.applied();
+        self.backups.archive.note_digest(applied, state.digest);
         while !self.backups.node.fatal.has_failed() {
             let next = self.end.as_ref().map_or(0, |end| end.last + 1);
             let Some(mut part) = self.log.read(next, FILE_BYTES).await? else {
@@ -293,7 +355,7 @@ impl<'c> Archiver<'c> {
     fn check(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
         let Some(end) = &self.end else { return Ok(()) };
         if part.first() > next {
-            if self.quiet_looks < LOOKS_BEFORE_A_GAP {
+            if self.stalled < self.interval() * INTERVALS_BEFORE_A_GAP {
                 return Err(Problem::Purged(next));
             }
             tracing::error!(
@@ -326,48 +388,13 @@ impl<'c> Archiver<'c> {
         self.archive.write(&file, &content, format, key.as_ref()).await?;
         self.end = Some(file);
         self.is_mine = true;
-        self.quiet_looks = 0;
+        (self.stalled, self.stalled_updated) = (Duration::ZERO, Some(Instant::now()));
         Ok(())
     }
 }
 
-/// How many times this node must find that no other node continues the archive, before it does so
-/// itself. `None`: it has no vote. The leader is the last voter in turn, because it has other work.
-fn patience(status: &GroupStatus, is_mine: bool) -> Option<u32> {
-    let voters = status
-        .members
-        .iter()
-        .filter(|member| member.role == MemberRole::Voter);
-    let voters: Vec<NodeId> = voters.map(|member| member.id).collect();
-    turn(status.node_id, status.leader, &voters, is_mine)
-}
-
-fn turn(me: NodeId, leader: Option<NodeId>, voters: &[NodeId], is_mine: bool) -> Option<u32> {
-    let place = |id: NodeId| (leader == Some(id), id);
-    if !voters.contains(&me) {
-        return None;
-    }
-    let before = voters.iter().filter(|voter| place(**voter) < place(me)).count();
-    // The node that wrote the newest file continues at once, unless it leads now. If a node before
-    // it in turn is back and writes a file, `is_mine` is false again.
-    if is_mine && leader != Some(me) {
-        return Some(0);
-    }
-    Some(2 * before as u32)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn followers_archive_the_log_before_the_leader() {
-        let turns = |leader, is_mine| [1, 2, 3].map(|me| turn(me, leader, &[1, 2, 3], is_mine));
-        assert_eq!(turns(Some(1), false), [Some(4), Some(0), Some(2)]);
-        assert_eq!(turns(Some(3), false), [Some(0), Some(2), Some(4)]);
-        assert_eq!(turns(None, false), [Some(0), Some(2), Some(4)]);
-        assert_eq!(turns(Some(1), true), [Some(4), Some(0), Some(0)]);
-        assert_eq!(turn(1, Some(1), &[1], true), Some(0), "it is alone");
-        assert_eq!(turn(4, Some(1), &[1, 2, 3], false), None);
-    }
+fn voters(status: &GroupStatus) -> Vec<NodeId> {
+    let members = status.members.iter();
+    let voters = members.filter(|member| member.role == MemberRole::Voter);
+    voters.map(|member| member.id).collect()
 }

@@ -68,6 +68,9 @@ const DRAIN: Duration = Duration::from_secs(10);
 const LAST_RECORDS: Duration = Duration::from_secs(2);
 /// How long a stop waits for the other nodes' connections to close.
 const CLOSE: Duration = Duration::from_secs(2);
+/// The last archive ends at the latest this long after the stop began. The steps before it take at
+/// most 21 s, and those after it 4 s. The systemd unit and the chart allow 60 s in all.
+const ARCHIVE_DEADLINE: Duration = Duration::from_secs(50);
 /// How long a stop waits until the collector has the last traces.
 const LAST_TRACES: Duration = Duration::from_secs(2);
 
@@ -239,9 +242,9 @@ impl NodeHandle {
     /// Stops the node gracefully. It is safe to call this more than once: a later call does what is
     /// left to do.
     pub async fn shutdown(&self) {
-        let observer = &self.observer;
+        let (observer, began) = (&self.observer, Instant::now());
         if observer.node.fatal.reason().is_none() {
-            hand_over(&observer.shard, Instant::now() + HAND_OVER).await;
+            hand_over(&observer.shard, began + HAND_OVER).await;
             crash_point!("stop.handed-over").await;
         }
         observer.node.lifecycle.advance(Phase::Stopping);
@@ -273,7 +276,13 @@ impl NodeHandle {
             server.abort();
         }
         if observer.node.fatal.reason().is_none() {
-            Box::pin(stopping::archive_rest(&observer.shard, &observer.backups)).await;
+            let deadline = began + ARCHIVE_DEADLINE;
+            Box::pin(stopping::archive_rest(
+                &observer.shard,
+                &observer.backups,
+                deadline,
+            ))
+            .await;
         }
         if let Some(exporter) = &observer.calls.exporter {
             exporter.finish(LAST_TRACES).await;

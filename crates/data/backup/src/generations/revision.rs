@@ -1,0 +1,159 @@
+//! Corrects the state that a restored cluster is recorded to have begun with.
+//!
+//! ```text
+//! generations-NEW/origin.1     the first revision of `origin`
+//! generations-OLD/1-ready.1    the first revision of `1-ready`
+//! ```
+//!
+//! `origin` and `ready` are written once, and the state can change after that: the archive grows
+//! while the restore waits at the fence, or the operator runs the restore again. The revision with
+//! the highest number counts. Releases before 0.7.0 ignore these files.
+
+use holdfast_types::Millis;
+use serde::{Deserialize, Serialize};
+
+use super::Descent;
+use super::file::{self, Filed};
+use crate::{BackupError, Keys, Obstacle, Place};
+
+/// The fields of a [`Descent`] that describe the restored state.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Revision {
+    from: String,
+    from_place: Option<String>,
+    log_index: u64,
+    log_term: u64,
+    log_time: Millis,
+}
+
+impl Revision {
+    fn of(descent: &Descent) -> Self {
+        Revision {
+            from: descent.from.clone(),
+            from_place: descent.from_place.clone(),
+            log_index: descent.log_index,
+            log_term: descent.log_term,
+            log_time: descent.log_time,
+        }
+    }
+
+    fn apply_to(self, descent: &mut Descent) {
+        (descent.from, descent.from_place) = (self.from, self.from_place);
+        (descent.log_index, descent.log_term) = (self.log_index, self.log_term);
+        descent.log_time = self.log_time;
+    }
+}
+
+/// A file with a [`Descent`], and its revisions.
+#[derive(Default)]
+pub(super) struct Revised {
+    /// The file's content after the last revision.
+    pub(super) descent: Filed<Descent>,
+    /// The number of that revision. 0: there is none.
+    pub(super) number: u64,
+    /// Why that revision cannot be trusted. It is then not applied, but a fence still stands.
+    pub(super) doubt: Option<String>,
+}
+
+impl Revised {
+    /// Reads a file. `names` are all files in its directory.
+    pub(super) async fn read(
+        place: &Place,
+        (directory, name): (&str, &str),
+        names: &[String],
+        keys: &Keys,
+    ) -> Result<Self, BackupError> {
+        let number_of = |other: &String| other.strip_prefix(name)?.strip_prefix('.')?.parse().ok();
+        let mut revised = Revised {
+            descent: file::read(place, directory, name, keys).await?,
+            number: names.iter().filter_map(number_of).max().unwrap_or(0),
+            doubt: None,
+        };
+        if let (Filed::Proven(descent), number @ 1..) = (&mut revised.descent, revised.number) {
+            match file::read::<Revision>(place, directory, &format!("{name}.{number}"), keys).await? {
+                Filed::Proven(revision) => revision.apply_to(descent),
+                Filed::Doubted(_, why) => revised.doubt = Some(why),
+                Filed::Absent => {}
+            }
+        }
+        Ok(revised)
+    }
+}
+
+/// Adds a revision to a file, unless the file already describes the state in `descent`.
+pub(super) async fn record(
+    place: &Place,
+    (directory, name): (&str, &str),
+    descent: &Descent,
+    keys: &Keys,
+) -> Result<(), BackupError> {
+    let names = place.files(directory).await?;
+    let stored = Revised::read(place, (directory, name), &names, keys).await?;
+    let revision = Revision::of(descent);
+    if stored.doubt.is_none() && stored.descent.value().map(Revision::of).as_ref() == Some(&revision) {
+        return Ok(());
+    }
+    let name = format!("{name}.{}", stored.number + 1);
+    let content = file::encode(directory, &name, &revision, keys);
+    // The location of a copy need not support conditional writes.
+    place.store.create(directory, &name, content.into()).await?;
+    place.store.share(directory).await?;
+    match file::read::<Revision>(place, directory, &name, keys)
+        .await?
+        .proven()
+    {
+        Some(written) if *written == revision => Ok(()),
+        _ => Err(Obstacle::State.because(
+            format!(
+                "another restore is making cluster {} at the same time",
+                descent.cluster_id
+            ),
+            "stop one of the two, and run the other again",
+        )),
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::Key;
+
+    #[tokio::test]
+    async fn the_last_revision_counts_and_keeps_its_form() {
+        let folder = tempfile::tempdir().unwrap();
+        let (directory, path) = ("generations-1", folder.path().join("generations-1"));
+        fs::create_dir(&path).unwrap();
+        let ready = include_bytes!("../../tests/folder/generations-1/1-ready");
+        fs::write(path.join("1-ready"), ready).unwrap();
+        let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+        let keys = Keys::from(Key::parse(&"a".repeat(64)).unwrap());
+        let read = async || {
+            let names = place.files(directory).await.unwrap();
+            let revised = Revised::read(&place, (directory, "1-ready"), &names, &keys).await;
+            revised.unwrap()
+        };
+
+        let mut descent = read().await.descent.proven().unwrap().clone();
+        for (log_index, number) in [(40, 0), (55, 1), (55, 1), (40, 2)] {
+            descent.log_index = log_index;
+            record(&place, (directory, "1-ready"), &descent, &keys)
+                .await
+                .unwrap();
+            let revised = read().await;
+            assert_eq!(
+                (revised.descent.proven(), revised.number),
+                (Some(&descent), number)
+            );
+        }
+        let sample = include_str!("../../tests/folder/generations-1/1-ready.1");
+        assert_eq!(fs::read_to_string(path.join("1-ready.1")).unwrap(), sample);
+
+        // The proof covers the name, so an old revision cannot pose as a new one.
+        fs::write(path.join("1-ready.3"), sample).unwrap();
+        let revised = read().await;
+        assert!(revised.doubt.is_some());
+        assert_eq!(revised.descent.proven(), Some(&descent));
+    }
+}

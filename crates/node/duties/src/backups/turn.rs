@@ -1,0 +1,91 @@
+//! Decides when a node continues the log archive.
+//!
+//! All turns lie in the last fifth of the interval, one after another. So the archive keeps its
+//! interval even if only the last voter can write it: the others may be down, or may have joined
+//! through a snapshot and lack the next entry. A node whose turn has not come sees the new file of
+//! an earlier node, and waits for the next round.
+
+use std::time::Duration;
+
+use holdfast_types::NodeId;
+
+/// The shortest time between two turns. It lets the earlier node store a file.
+const STEP_MIN: Duration = Duration::from_secs(2);
+
+/// This node's turn to continue the archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Turn {
+    /// A node without a vote only checks the archive, after all turns.
+    is_voter: bool,
+    /// The time that the earlier nodes get.
+    delay: Duration,
+    /// The age of the newest archived entry at which the turn begins.
+    due_age: Duration,
+}
+
+impl Turn {
+    /// Followers come in the order of their IDs. The leader is last, because it has other work.
+    pub(super) fn new(me: NodeId, leader: Option<NodeId>, voters: &[NodeId], interval: Duration) -> Self {
+        let is_voter = voters.contains(&me);
+        let order = |id: NodeId| (leader == Some(id), id);
+        let earlier = voters.iter().filter(|id| !is_voter || order(**id) < order(me));
+        let step = STEP_MIN.max(interval / 5 / voters.len().max(1) as u32);
+        let delay = step * earlier.count() as u32;
+        Turn {
+            is_voter,
+            delay,
+            due_age: interval - interval / 5 + delay,
+        }
+    }
+
+    /// Whether the turn has begun. `age` is that of the newest archived entry, and `stalled` is how
+    /// long this node has seen no new file. After an outage, the age alone would start all nodes at
+    /// once, although the first one is already catching up.
+    pub(super) fn has_begun(&self, age: Duration, stalled: Duration) -> bool {
+        age >= self.due_age && stalled >= self.delay
+    }
+
+    /// Whether a node that has just checked the archive continues it. The first node always does.
+    pub(super) fn allows_writing(&self, age: Duration, stalled: Duration) -> bool {
+        self.is_voter && (self.delay.is_zero() || self.has_begun(age, stalled))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn followers_archive_the_log_before_the_leader() {
+        let due = |leader| [1, 2, 3].map(|me| Turn::new(me, leader, &[1, 2, 3], MINUTE).due_age.as_secs());
+        assert_eq!(due(Some(1)), [56, 48, 52]);
+        assert_eq!(due(Some(3)), [48, 52, 56]);
+        assert_eq!(due(None), [48, 52, 56]);
+    }
+
+    #[test]
+    fn every_voter_has_its_turn_within_the_interval() {
+        for (count, interval) in [(1, MINUTE), (2, MINUTE), (5, MINUTE), (7, 60 * MINUTE)] {
+            let voters = Vec::from_iter(1..=count);
+            let age = interval - STEP_MIN;
+            for me in &voters {
+                let turn = Turn::new(*me, Some(1), &voters, interval);
+                assert!(turn.allows_writing(age, age), "{me} of {count}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_late_archive_that_grows_is_left_to_its_writer() {
+        let writes = |me, stalled| {
+            let turn = Turn::new(me, Some(1), &[1, 2, 3], MINUTE);
+            turn.allows_writing(60 * MINUTE, Duration::from_secs(stalled))
+        };
+        let writers = |stalled| [1, 2, 3, 4].map(|me| writes(me, stalled));
+        assert_eq!(writers(0), [false, true, false, false]);
+        assert_eq!(writers(4), [false, true, true, false]);
+        assert_eq!(writers(3_600), [true, true, true, false], "node 4 has no vote");
+    }
+}

@@ -1,0 +1,79 @@
+//! The alarm about the log archive goes by the age of the newest archived entry.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_node::config::BackupSection;
+use holdfast_wire::v1::{self, AlarmKind};
+use tokio::time::sleep;
+
+use crate::common::Cluster;
+
+/// Starts nodes with the default interval of a minute, and waits for the first archived file.
+async fn archiving(count: u64, folder: &Path) -> Cluster {
+    let mut cluster = Cluster::new(count);
+    for id in 1..=count {
+        cluster.configs.get_mut(&id).unwrap().backup = Some(BackupSection {
+            place: folder.display().to_string(),
+            ..BackupSection::default()
+        });
+        cluster.start(id).await;
+    }
+    cluster.wait_ready().await;
+    wait_until("the log is archived", async || {
+        let status = cluster.cluster(1).get_status(v1::GetStatusRequest {}).await;
+        status
+            .unwrap()
+            .into_inner()
+            .node
+            .unwrap()
+            .log_archive_time
+            .is_some()
+    })
+    .await;
+    cluster
+}
+
+/// Files are written in real time, while simulated time races ahead. So the limit is a real one.
+async fn wait_until(what: &str, check: impl AsyncFn() -> bool) {
+    let began = std::time::Instant::now();
+    while !check().await {
+        assert!(
+            began.elapsed() < Duration::from_secs(120),
+            "it never happened: {what}"
+        );
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+async fn is_late(cluster: &Cluster) -> bool {
+    let alarm = cluster.alarm(1, AlarmKind::BackupFails).await;
+    alarm.is_some_and(|text| text.contains("the log is archived only until"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archive_that_is_a_minute_late_raises_the_alarm_until_it_has_caught_up() {
+    let parent = tempfile::tempdir().unwrap();
+    let [folder, moved] = ["backups", "moved"].map(|name| parent.path().join(name));
+    fs::create_dir(&folder).unwrap();
+    let cluster = archiving(1, &folder).await;
+    fs::rename(&folder, &moved).unwrap();
+    fs::write(&folder, "").unwrap();
+    sleep(Duration::from_secs(125)).await;
+    assert!(is_late(&cluster).await);
+
+    fs::remove_file(&folder).unwrap();
+    fs::rename(&moved, &folder).unwrap();
+    wait_until("the alarm ends", async || !is_late(&cluster).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_nothing_to_archive_raises_no_alarm() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = archiving(2, folder.path()).await;
+    // Without a quorum, not even the log clock adds entries.
+    cluster.stop(2).await;
+    sleep(Duration::from_secs(400)).await;
+    wait_until("there is no alarm", async || !is_late(&cluster).await).await;
+}
