@@ -42,7 +42,7 @@ fn blocks<'p>(page: &'p str, language: &'static str) -> impl Iterator<Item = &'p
 /// The commands of a shell script that run `holdfast`, as words.
 fn commands(script: &str) -> Vec<Vec<String>> {
     let script = script.replace("\\\n", " ").replace(';', " ; ");
-    let script = script.replace("$MOMENT", "2026-01-31T14:32:10Z");
+    let script = script.replace("$TIME", "2026-01-31T14:32:10Z");
     let script = script.replace("$OLD", "5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11");
     let words: Vec<String> = script
         .lines()

@@ -313,11 +313,11 @@ async fn a_job_is_taken_back(site: &Site, b: Cluster) -> (Cluster, [&'static str
     .await;
     site.archived(&b, "second").await;
     // The old place leads to the new one.
-    let variables = format!("PLACE=first MOMENT={moment}");
+    let variables = format!("PLACE=first TIME={moment}");
     // The cluster still runs, although the manual says to stop it.
     let fence = format!("--fence {}", b.cluster_id);
     let (c, said) = site
-        .follow_with("Go back to a moment", &variables, &fence, "second")
+        .follow_with("Point-in-time recovery", &variables, &fence, "second")
         .await;
     assert!(
         said.contains("repeat realms/default/accounts/dan deleted ") && said.contains(r#"actor="job7""#),

@@ -123,8 +123,8 @@ async fn going_back_keeps_all_that_was_acknowledged_until_the_stop() {
     let done = writer.await.unwrap();
     assert!(done >= 3, "{done}");
 
-    let variables = format!("PLACE=place MOMENT={moment}");
-    let (new, said) = site.follow("Go back to a moment", &variables, "second").await;
+    let variables = format!("PLACE=place TIME={moment}");
+    let (new, said) = site.follow("Point-in-time recovery", &variables, "second").await;
     assert!(
         said.contains("the end is complete") && !said.contains("waiting for"),
         "{said}"

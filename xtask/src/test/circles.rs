@@ -7,7 +7,7 @@ use std::fs;
 use crate::{Failure, workspace};
 
 /// The sources of the crates whose modules are layers.
-const LAYERED: [&str; 1] = ["crates/consensus/src/"];
+const LAYERED: [&str; 2] = ["crates/consensus/src/", "crates/data/restore/src/"];
 
 /// The top-level modules of a crate, and the others that each one names.
 type Imports = BTreeMap<String, BTreeSet<String>>;

@@ -27,7 +27,7 @@ const SHARD: ShardId = ShardId(0);
 /// How long a node may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(2);
 
-/// Make a new cluster from one node after a majority was lost for good.
+/// Make a new cluster from one node after the quorum is permanently lost.
 ///
 /// Use this only if too many data directories are lost for the others to elect a leader. Stop the
 /// node first, and write a configuration for the first node of a new cluster, as for `holdfast
@@ -51,7 +51,7 @@ pub(crate) struct Recover {
     /// `backup.key_file` or `erasure.ledger_key_file` of the configuration.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Vec<PathBuf>,
-    /// Read a ledger that is not encrypted, although a key is given. Nothing proves who wrote it.
+    /// Read an unencrypted ledger although a key is given. Such a ledger is not authenticated.
     #[arg(long)]
     allow_unencrypted: bool,
     #[command(flatten)]

@@ -1,28 +1,60 @@
-//! Makes a new cluster from the files of [`holdfast_backup`], or from a surviving node. A running
-//! node needs none of this.
+//! Makes a new cluster from a backup and the archived log, or from a surviving node. A running node
+//! needs none of this.
 //!
-//! [`restore()`] loads the chunks of a backup into an empty data directory, and compares the result
-//! with the manifest. It then applies the archived log up to the wanted
-//! [`Moment`](holdfast_consensus::Moment).
+//! A restore must not bring back a person who was erased or banned after the restored point in
+//! time. So it also re-applies two kinds of later changes: erasures, from the ledger, and
+//! restrictions, revocations and removed identifiers, from the archived log. The operator can
+//! *spare* a change, which excludes it from that.
 //!
-//! [`Asked`] and [`Restore`] take all steps around that, so that no erased or banned person comes
-//! back. `restoring` has their order, `erasing` repeats the later erasures, and `giving_up` deletes
-//! the secrets whose root key is lost. [`archive_rest`] first gives the place what only a stopped
-//! node has.
+//! Each module imports only from modules above it in this table.
+//!
+//! | module | job |
+//! |---|---|
+//! | `support` | the shard, and local errors |
+//! | `load` | [`restore()`]: loads a backup, and replays the archived log to a point in time |
+//! | `newest_state` | refuses a state that is wanted as the newest, if a later one exists |
+//! | `archive_directory` | [`archive_rest`]: archives what only a stopped node's directory has |
+//! | `erasures` | re-applies the later entries of the ledgers |
+//! | `log_reader` | turns archived log entries into the rows that they wrote |
+//! | `account_history` | records what those rows did to each account |
+//! | `sparing` | decides which later changes the operator has spared |
+//! | `comparison` | compares each restored account with its last version |
+//! | `report`, `options` | the output and the input of a restore |
+//! | `sessions`, `root_key` | ends sessions and codes; opens or replaces the data keys |
+//! | `metadata`, `preflight` | [`Asked`]: the checks before the copy |
+//! | `later_changes` | reads the logs of all later generations, and re-applies their changes |
+//! | `plan` | writes the plan, and checks an edited one |
+//! | `restoring` | [`Restore`]: all steps in their order. Start reading here |
 #![forbid(unsafe_code)]
 
-mod erasing;
-mod giving_up;
-mod newest;
-mod rest;
-mod restore;
+mod account_history;
+mod archive_directory;
+mod comparison;
+mod erasures;
+mod later_changes;
+mod load;
+mod log_reader;
+mod metadata;
+mod newest_state;
+mod options;
+mod plan;
+mod preflight;
+mod report;
 mod restoring;
+mod root_key;
+mod sessions;
+mod sparing;
+mod support;
 
-pub use erasing::{Loss, Repeated, losses};
-pub use newest::require_newest;
-pub use rest::archive_rest;
-pub use restore::{RestoreStep, restore};
-pub use restoring::{
-    Asked, Author, Change, Changes, Ended, Ending, Erased, Finding, OUTDATED, Order, Origin, Outcome, Part,
-    Purpose, Report, Restore, RootKeyChoice, Scratch, Sparing, Surroundings, open_keys,
-};
+pub use account_history::{Author, Scratch};
+pub use archive_directory::archive_rest;
+pub use comparison::{Change, Finding, OUTDATED, Outcome, Part};
+pub use erasures::{Loss, Repeated, losses};
+pub use load::{RestoreStep, restore};
+pub use newest_state::require_newest;
+pub use options::{Order, Origin, Purpose, RootKeyChoice, Surroundings};
+pub use preflight::Asked;
+pub use report::{Changes, Ended, Ending, Erased, Report};
+pub use restoring::Restore;
+pub use root_key::open_keys;
+pub use sparing::Sparing;

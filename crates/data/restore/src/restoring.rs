@@ -3,30 +3,12 @@
 //!
 //! | step | what it does | what it writes |
 //! |---|---|---|
-//! | [`Asked::ask`] | asks all questions that do not need the restored state | nothing |
-//! | [`Asked::write_plan`] | says what would be repeated, and who did it | the plan |
-//! | [`Asked::prepare`] | checks what is spared, and that a fence can and should stand | a probe |
-//! | [`Restore::carry_out`] | claims, copies, fences, repeats later changes, founds | all else |
-//!
-//! The ledger has the later erasures. The archived log has the later restrictions and changes of
-//! credentials and identifiers: `log` reads it, `trail` keeps what it did to each account, and
-//! `findings` compares that with the restored state. `circle` and `standings` follow restrictions
-//! through merges and generations, and leave out the steps that the operator has spared.
+//! | [`Asked::ask`] | runs the checks that do not need the restored state | nothing |
+//! | [`Asked::write_plan`] | lists the later changes and their authors | the plan |
+//! | [`Asked::prepare`] | checks the spared changes and the fence | a probe file |
+//! | [`Restore::carry_out`] | claims, copies, fences, re-applies later changes, bootstraps | the rest |
 
-mod changes;
-mod circle;
-mod findings;
-mod log;
-mod old_place;
-mod order;
-mod outline;
-mod plan;
-mod questions;
-mod report;
-mod secrets;
-mod sessions;
-mod standings;
-mod trail;
+mod old_location;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,48 +18,69 @@ use holdfast_consensus::{Amending, LogPosition, Restored, found_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Engine;
-use holdfast_types::{Feature, ShardId};
+use holdfast_types::Feature;
+use serde_json::json;
 
-use self::changes::Reading;
-pub use self::findings::{Change, Finding, OUTDATED, Outcome, Part};
-pub use self::order::{Order, Origin, Purpose, RootKeyChoice, Scratch, Surroundings};
-pub use self::plan::Sparing;
-pub use self::questions::Asked;
-pub use self::report::{Changes, Ended, Ending, Erased, Report};
-use self::secrets::Secrets;
-pub use self::secrets::open_keys;
-pub use self::trail::Author;
-use crate::erasing::{Erasing, Rescue};
-use crate::restore::{self, Reach, RestoreStep, restore};
+use crate::erasures::{ErasureReplay, Exemption};
+use crate::later_changes::LaterChanges;
+use crate::load::{self, ArchiveReach, RestoreStep, restore};
+use crate::options::{Origin, Purpose, Surroundings};
+use crate::preflight::Asked;
+use crate::report::{Erased, Report};
+use crate::root_key::Secrets;
+use crate::sessions;
+use crate::support::{SHARD, local};
 
-pub(crate) const SHARD: ShardId = ShardId(0);
-
-/// A restore that only its data can still stop.
+/// A restore that has passed all checks that are possible before the copy.
 pub struct Restore<'o> {
     asked: Asked<'o>,
     fence: Option<Fence>,
 }
 
 /// The state of the old cluster in the new node's directory.
-struct Copied {
+struct CopiedState {
     engine: Arc<dyn Engine>,
-    /// `None`: it is that of a survivor.
+    /// `None`: the state comes from a surviving node, not from a backup.
     restored: Option<Restored>,
     state: State,
     position: LogPosition,
     is_proven: bool,
 }
 
-/// The erasures to repeat. Nothing has changed yet.
-struct Judged {
+/// The later erasures that will be re-applied, and the operator's exceptions.
+struct PendingErasures {
     later: Later,
     spared: BTreeSet<String>,
-    rescues: Vec<Rescue>,
+    exemptions: Vec<Exemption>,
     secrets: Secrets,
 }
 
-pub(crate) fn local(error: impl ToString) -> BackupError {
-    BackupError::Local(error.to_string())
+impl<'o> Asked<'o> {
+    /// Checks the spared changes. Also checks that the old clusters can be fenced, and that they
+    /// have stopped or the operator has named them.
+    ///
+    /// # Errors
+    /// If a check fails. Nothing has changed then.
+    pub async fn prepare(mut self, surroundings: &mut dyn Surroundings) -> Result<Restore<'o>, BackupError> {
+        let (order, mut fence) = (self.order, None);
+        if order.purpose == Some(Purpose::Replace) {
+            self.later_generations()
+                .try_for_each(|later| order.sparing.require_decision(later))?;
+        }
+        if !self.replaces.is_empty() && !order.without_fence {
+            let possible = self.generations.fence(&self.replaces, &order.new_id()).await?;
+            fence.insert(possible).require_stopped(&order.running).await?;
+        }
+        self.warn_of_unclean_shutdowns(surroundings).await?;
+        if let Some(place) = &self.new_place {
+            place.require_writable().await?;
+        }
+        Box::pin(self.check_sparing(surroundings)).await?;
+        self.decisions.extend(order.sparing.decisions());
+        self.decisions
+            .extend(order.keeps_sessions.then(|| json!({ "keep_sessions": true })));
+        Ok(Restore { asked: self, fence })
+    }
 }
 
 impl Restore<'_> {
@@ -85,22 +88,22 @@ impl Restore<'_> {
     /// or have an interrupted restore. For a survivor, it must be a copy of that node's directory.
     ///
     /// # Errors
-    /// No node can then start with the engine.
+    /// If any step fails. No node can then start with the engine.
     pub async fn carry_out(
         self,
         engine: Arc<dyn Engine>,
-        around: &mut dyn Surroundings,
+        surroundings: &mut dyn Surroundings,
     ) -> Result<Report, BackupError> {
-        let mut copied = Box::pin(self.copy(engine, around)).await?;
-        Box::pin(self.catch_up(&mut copied, around)).await?;
-        let mut reading = self.reading(&copied);
-        Box::pin(reading.go_on(around)).await?;
-        let judged = Box::pin(self.judge(&reading, around)).await?;
+        let mut copied = Box::pin(self.copy(engine, surroundings)).await?;
+        Box::pin(self.catch_up(&mut copied, surroundings)).await?;
+        let mut later_changes = self.later_changes(&copied);
+        Box::pin(later_changes.read_new_files(surroundings)).await?;
+        let pending = Box::pin(self.read_erasures(&later_changes, surroundings)).await?;
         let descent = self.asked.descent(
             copied.position,
             copied.state.stamp.millis(),
-            &judged.later,
-            around.now(),
+            &pending.later,
+            surroundings.now(),
         );
         if let Some(fence) = &self.fence {
             // The old cluster may have been started during the copy.
@@ -110,51 +113,52 @@ impl Restore<'_> {
             self.asked.generations.write_origin(place, descent).await?;
         }
         let Some((fence, ready)) = self.fence.as_ref().zip(descent.clone()) else {
-            return Box::pin(self.finish(copied, judged, reading, descent, around)).await;
+            return Box::pin(self.finish(copied, pending, later_changes, descent, surroundings)).await;
         };
         fence.raise(&ready).await?;
         reached!("restore.fence-raised");
         let rest = async {
-            let last_writes = fence.await_last_writes(|text| around.note(text)).await?;
-            if Box::pin(self.catch_up(&mut copied, around)).await? {
-                reading = self.reading(&copied);
+            let last_writes = fence.await_last_writes(|text| surroundings.note(text)).await?;
+            if Box::pin(self.catch_up(&mut copied, surroundings)).await? {
+                later_changes = self.later_changes(&copied);
             }
-            reading.unknown.extend(last_writes.warnings);
-            reading.fenced = last_writes.confirmed;
+            later_changes.unknown.extend(last_writes.warnings);
+            later_changes.fenced = last_writes.confirmed;
             Box::pin(
                 self.asked
-                    .complete_old_place(&*reading.view, &copied.state, around),
+                    .complete_old_location(&*later_changes.view, &copied.state, surroundings),
             )
             .await?;
-            let mut judged = judged;
+            let mut pending = pending;
             if !planted!("last-erasures-not-read") {
-                drop(judged);
-                Box::pin(reading.go_on(around)).await?;
-                judged = Box::pin(self.judge(&reading, around)).await?;
+                drop(pending);
+                Box::pin(later_changes.read_new_files(surroundings)).await?;
+                pending = Box::pin(self.read_erasures(&later_changes, surroundings)).await?;
             }
-            Box::pin(self.finish(copied, judged, reading, descent, around)).await
+            Box::pin(self.finish(copied, pending, later_changes, descent, surroundings)).await
         };
         let report = Box::pin(rest).await;
-        report.inspect_err(|_| around.note(format!("warning: {}", fence.standing())))
+        report.inspect_err(|_| surroundings.note(format!("warning: {}", fence.standing())))
     }
 
     async fn copy(
         &self,
         engine: Arc<dyn Engine>,
-        around: &mut dyn Surroundings,
-    ) -> Result<Copied, BackupError> {
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<CopiedState, BackupError> {
         if let Some(fence) = &self.fence {
             if let Origin::Backup(chosen) = &self.asked.origin {
-                // A wrong directory must not leave a claim behind.
-                restore::begin(&chosen.manifest, engine.clone()).await?;
+                // Check the directory first, so that a wrong one leaves no claim on the old
+                // cluster.
+                load::begin(&chosen.manifest, engine.clone()).await?;
             }
-            fence.claim(around.now()).await?;
+            fence.claim(surroundings.now()).await?;
         }
         let Origin::Backup(chosen) = &self.asked.origin else {
             let survivor = Amending::of_survivor(engine.clone(), SHARD)
                 .await
                 .map_err(local)?;
-            return Ok(Copied {
+            return Ok(CopiedState {
                 engine,
                 restored: None,
                 state: survivor.state().clone(),
@@ -162,16 +166,16 @@ impl Restore<'_> {
                 is_proven: true,
             });
         };
-        self.replay(chosen, engine, |step| around.step(step)).await
+        self.replay(chosen, engine, |step| surroundings.step(step)).await
     }
 
-    /// Continues where an earlier call has ended.
+    /// Loads the backup and replays the log. It continues where an earlier call has ended.
     async fn replay(
         &self,
         chosen: &Chosen,
         engine: Arc<dyn Engine>,
         step: impl FnMut(RestoreStep),
-    ) -> Result<Copied, BackupError> {
+    ) -> Result<CopiedState, BackupError> {
         let keys = &self.asked.kin.keys;
         let replayed = restore(
             &chosen.place,
@@ -182,7 +186,7 @@ impl Restore<'_> {
             step,
         )
         .await?;
-        Ok(Copied {
+        Ok(CopiedState {
             engine,
             state: replayed.restored.state().clone(),
             restored: Some(replayed.restored),
@@ -191,77 +195,86 @@ impl Restore<'_> {
         })
     }
 
-    /// Keeps the newest state the newest, because the archive can grow during the copy and during
-    /// the wait at the fence. Returns whether it has grown.
+    /// If the newest state is wanted, applies the entries that were archived during the copy or the
+    /// wait at the fence. Returns whether there were any.
     async fn catch_up(
         &self,
-        copied: &mut Copied,
-        around: &mut dyn Surroundings,
+        copied: &mut CopiedState,
+        surroundings: &mut dyn Surroundings,
     ) -> Result<bool, BackupError> {
         let Some(chosen) = self.asked.origin.newest() else {
             return Ok(false);
         };
-        if Reach::of(chosen, &self.asked.kin.keys).await?.index <= copied.position.index {
+        if ArchiveReach::of(chosen, &self.asked.kin.keys).await?.index <= copied.position.index {
             return Ok(false);
         }
-        around.note("applying the log that was archived during this restore".into());
+        surroundings.note("applying the log that was archived during this restore".into());
         copied.restored = None;
         *copied = self.replay(chosen, copied.engine.clone(), drop).await?;
         Ok(true)
     }
 
-    fn reading(&self, copied: &Copied) -> Reading<'_> {
+    fn later_changes(&self, copied: &CopiedState) -> LaterChanges<'_> {
         let view = copied.engine.view().into();
-        Reading::after(&self.asked, (view, copied.state.clone(), copied.position))
+        LaterChanges::after(&self.asked, (view, copied.state.clone(), copied.position))
     }
 
-    /// Reads the ledgers, and refuses if in doubt.
-    async fn judge(
+    /// Reads the later erasures from the ledgers. Fails if a ledger is incomplete, or the spared
+    /// names are wrong.
+    async fn read_erasures(
         &self,
-        reading: &Reading<'_>,
-        around: &mut dyn Surroundings,
-    ) -> Result<Judged, BackupError> {
-        let (order, view) = (self.asked.order, &reading.view);
+        later_changes: &LaterChanges<'_>,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<PendingErasures, BackupError> {
+        let (order, view) = (self.asked.order, &later_changes.view);
         let mut later = self.asked.ledgers(Known::All, &**view).await?;
         let mut spared = order.spared.clone();
-        let (kept, rescues) = order.sparing.amend(view, reading.trail(), &mut later)?;
+        let (kept, exemptions) = order.sparing.amend(view, later_changes.history(), &mut later)?;
         spared.extend(kept);
         let is_needed = self.asked.needs_secrets(&later) || !spared.is_empty();
-        let judged = Judged {
+        let pending = PendingErasures {
             secrets: Secrets::of(&**view, order, is_needed).await?,
             later,
             spared,
-            rescues,
+            exemptions,
         };
-        let wrong = self.erasing(&judged, around).wrongly_spared(view)?;
+        let wrong = self.erasure_replay(&pending, surroundings).sparing_errors(view)?;
         let lines: Vec<_> = wrong
             .iter()
             .map(|(name, why)| format!("--spare: {name} {why}"))
             .collect();
         match lines.is_empty() {
-            true => Ok(judged),
+            true => Ok(pending),
             false => Err(Obstacle::Input.because(lines.join("\n"), "")),
         }
     }
 
-    fn erasing<'e>(&'e self, judged: &'e Judged, around: &dyn Surroundings) -> Erasing<'e> {
-        Erasing {
+    fn erasure_replay<'e>(
+        &'e self,
+        pending: &'e PendingErasures,
+        surroundings: &dyn Surroundings,
+    ) -> ErasureReplay<'e> {
+        ErasureReplay {
             cluster_id: self.asked.origin.cluster_id(),
-            later: &judged.later,
-            spared: &judged.spared,
-            rescues: &judged.rescues,
+            later: &pending.later,
+            spared: &pending.spared,
+            exemptions: &pending.exemptions,
             pause_ms: self.asked.order.pause_ms,
             actor: &self.asked.order.actor,
             decisions: &self.asked.decisions,
             copy_of: &self.asked.copy_of,
-            ring: &judged.secrets.ring,
-            now: around.now(),
+            ring: &pending.secrets.ring,
+            now: surroundings.now(),
         }
     }
 
     /// Records the state that the new cluster really begins with. It may differ from the one that
     /// was stored before the wait at the fence, or by an earlier attempt.
-    async fn record_final_state(&self, copied: &Copied, descent: &mut Descent) -> Result<(), BackupError> {
+    async fn record_final_state(
+        &self,
+        copied: &CopiedState,
+        descent: &mut Descent,
+    ) -> Result<(), BackupError> {
         (descent.log_index, descent.log_term) = (copied.position.index, copied.position.term);
         descent.log_time = copied.state.stamp.millis();
         if let Some(place) = &self.asked.new_place {
@@ -273,14 +286,14 @@ impl Restore<'_> {
         }
     }
 
-    /// Repeats the later changes, and founds the cluster.
+    /// Re-applies the later changes, and bootstraps the new cluster.
     async fn finish(
         &self,
-        copied: Copied,
-        judged: Judged,
-        reading: Reading<'_>,
+        copied: CopiedState,
+        pending: PendingErasures,
+        later_changes: LaterChanges<'_>,
         mut descent: Option<Descent>,
-        around: &mut dyn Surroundings,
+        surroundings: &mut dyn Surroundings,
     ) -> Result<Report, BackupError> {
         if let Some(descent) = &mut descent {
             Box::pin(self.record_final_state(&copied, descent)).await?;
@@ -292,19 +305,21 @@ impl Restore<'_> {
                 .await
                 .map_err(local)?,
         };
-        let secrets_given_up = judged
+        let secrets_given_up = pending
             .secrets
-            .apply(&mut state, &judged.later, order, around)
+            .apply(&mut state, &pending.later, order, surroundings)
             .await?;
-        let erasing = self.erasing(&judged, around);
-        let repeated = Box::pin(erasing.apply(&mut state)).await?;
+        let erasure_replay = self.erasure_replay(&pending, surroundings);
+        let repeated = Box::pin(erasure_replay.apply(&mut state)).await?;
         let repeats = order.purpose == Some(Purpose::Replace) && !planted!("replacement-lifts-bans");
-        let changes = Box::pin(reading.finish(&mut state, repeats.then_some(&erasing), around)).await?;
+        let changes =
+            Box::pin(later_changes.finish(&mut state, repeats.then_some(&erasure_replay), surroundings))
+                .await?;
         let ended = match order.keeps_sessions || planted!("restore-keeps-sessions") {
             true => None,
             false => Some(sessions::end_all(&mut state).await?),
         };
-        let (amended, now) = (state.position(), erasing.now);
+        let (amended, now) = (state.position(), erasure_replay.now);
         drop(state);
         match copied.restored {
             Some(restored) => restored.found(&order.new, amended).await?,
@@ -313,7 +328,8 @@ impl Restore<'_> {
                 .map_err(local)?,
         }
         let log_time = copied.state.stamp.millis();
-        // The ledger's own time is that of the leader's last regular copy.
+        // The ledger's own time is that of the leader's last regular copy. After a clean shutdown,
+        // the ledger is complete up to the end of the log.
         let end = changes.ending.is_complete.then_some(changes.known_until);
         Ok(Report {
             position: copied.position,
@@ -321,20 +337,20 @@ impl Restore<'_> {
             state_digest: copied.state.digest,
             is_proven: copied.is_proven,
             erased: Erased {
-                known_until: judged
+                known_until: pending
                     .later
                     .known_until
                     .max(end)
                     .unwrap_or_default()
                     .max(log_time),
-                has_ledger: judged.later.known_until.is_some(),
+                has_ledger: pending.later.known_until.is_some(),
                 has_requests: copied.state.has(Feature::RequestsInLedger),
                 repeated,
                 paused_until: (order.pause_ms > 0).then(|| now.plus(order.pause_ms)),
                 secrets_given_up,
-                spared: judged.spared,
-                saved: judged.rescues.into_iter().map(|one| one.name).collect(),
-                gaps: judged.later.gaps,
+                spared: pending.spared,
+                saved: pending.exemptions.into_iter().map(|one| one.name).collect(),
+                gaps: pending.later.gaps,
             },
             changes,
             ended,

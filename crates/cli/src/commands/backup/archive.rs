@@ -15,14 +15,14 @@ use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Archive the last changes of a cluster that did not stop in order.
+/// Archive the last changes of a cluster that did not shut down cleanly.
 ///
 /// The command reads them from the data directory of a stopped node. Run it for each directory that
 /// is left, until it says that the end is complete. Then restore, and never start the old cluster
 /// again.
 #[derive(Debug, Args)]
 pub(crate) struct Archive {
-    /// Folder or bucket in the node's `[backup]`.
+    /// Backup location in the node's `[backup]`.
     #[arg(value_name = "PLACE")]
     place: String,
     /// Data directory of the node.

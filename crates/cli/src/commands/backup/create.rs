@@ -23,24 +23,24 @@ const ATTEMPTS_MAX: u32 = 5;
 
 /// Back up the whole state of the cluster.
 ///
-/// The backup has everything that a node stores, as of one moment: accounts and their credentials,
-/// deletions in progress, ids and identifiers that stay reserved, request ids, changes, and the
-/// rules of the realm. It exists only once it is complete. It is read from a follower, so that the
-/// leader keeps its time for writes. If that node is restarted, the backup continues where it was.
+/// The backup is a consistent snapshot of everything that a node stores: accounts and their
+/// credentials, pending deletions, reserved IDs and identifiers, request IDs, the change feed, and
+/// the rules of the realms. An incomplete backup is never restored. The state is read from a
+/// follower, to keep load off the leader. If that node restarts, the backup continues.
 ///
 /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or use the machine's
-/// role. AWS_ENDPOINT_URL names another service with the interface of S3. If the bucket is
-/// overloaded or away, each file is tried for 15 minutes.
+/// role. AWS_ENDPOINT_URL names another S3-compatible service. If the bucket is overloaded or
+/// unreachable, each file is retried for 15 minutes.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Folder or bucket for the backup: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
+    /// Backup location: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
     /// Name of the backup. Default: the time.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     name: Option<String>,
-    /// Continue the interrupted backup of this name, or without --name the one that was begun last.
-    /// It keeps the moment at which it was begun. If it cannot be continued, a new backup is made.
+    /// Continue the interrupted backup of this name, or without --name the most recent one. It
+    /// keeps its original point in time. If it cannot be continued, a new backup is made.
     #[arg(long)]
     resume: bool,
     /// Id or admin address of the node to read. Default: the most up-to-date follower.

@@ -13,20 +13,22 @@ use crate::terminal::output::{self, bytes};
 
 /// Delete the backups and the archived log of a cluster that no longer runs.
 ///
-/// They may have people who were erased since, so no receipt is final while they share a place with
-/// the present cluster. The cluster's ledger and generations stay, because restores need them.
+/// These files may contain people who were erased since, so no erasure receipt is final while they
+/// share a backup location with the current cluster. The cluster's ledger and generation records
+/// stay, because restores need them.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
+    /// Backup location: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
-    /// The cluster.
+    /// The cluster whose backups are deleted.
     #[arg(long, value_name = "ID")]
     cluster: Uuid,
-    /// Delete them. Without this, they are only counted.
+    /// Delete the files. Without this option, they are only counted.
     #[arg(long)]
     apply: bool,
-    /// Also if the cluster is no copy, and no replacement of it has a backup.
+    /// Delete them even if they may be the last backups: the cluster is not a copy, and no cluster
+    /// that has replaced it has a backup.
     #[arg(long)]
     even_if_last: bool,
 }

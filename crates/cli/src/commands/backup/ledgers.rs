@@ -14,14 +14,15 @@ use crate::terminal::exit::{Exit, Failure};
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Erasures")]
 pub(super) struct Ledgers {
-    /// Another folder or bucket with ledgers of erasures. May be repeated.
+    /// Another backup location with ledgers of erasures. May be repeated.
     #[arg(long, value_name = "PLACE", value_parser = not_empty)]
     ledger: Vec<String>,
-    /// Also repeat the erasures of this cluster, which is related by a restore and has served
-    /// people. May be repeated.
+    /// Also re-apply the erasures of this cluster, which is related by a restore and has served
+    /// real users. May be repeated.
     #[arg(long, value_name = "CLUSTER")]
     erasures_of: Vec<Uuid>,
-    /// Do not repeat those of this cluster, for example because it was a test. May be repeated.
+    /// Do not re-apply the erasures of this cluster, for example because it was a test. May be
+    /// repeated.
     #[arg(long, value_name = "CLUSTER")]
     not_erasures_of: Vec<Uuid>,
 }

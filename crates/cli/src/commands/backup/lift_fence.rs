@@ -14,20 +14,20 @@ use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Let a cluster take writes again that was replaced by mistake.
+/// Let a cluster that was replaced by mistake accept writes again.
 ///
-/// Stop the replacement first, because it then counts as a copy for tests. The command also ends
-/// the claim of a restore that was given up.
+/// Stop the restored cluster first, because it then counts as a copy for tests. The command also
+/// releases the claim of an abandoned restore.
 #[derive(Debug, Args)]
 pub(crate) struct LiftFence {
-    /// Folder or bucket of the replaced cluster.
+    /// Backup location of the replaced cluster.
     #[arg(value_name = "PLACE")]
     place: String,
     /// The replaced cluster.
     #[arg(long, value_name = "ID")]
     cluster: Uuid,
-    /// This replacement has run, but was only a test. What happened there is lost to the old
-    /// cluster, also erasures and bans.
+    /// This restored cluster has run, but only as a test. The old cluster gets none of its changes,
+    /// not even erasures and bans.
     #[arg(long, value_name = "CLUSTER")]
     not_erasures_of: Option<Uuid>,
     /// File with the key of the cluster's backups. May be repeated, if the key was changed.

@@ -16,14 +16,14 @@ use crate::terminal::progress::thousands;
 
 /// List the backups in a folder or a bucket, the newest last.
 ///
-/// With the archived log, each backup can be continued to any moment up to the one shown. KEY is
-/// the fingerprint of the key that the backup is encrypted with. ROOT KEY is what its secrets
-/// need. A later moment may need a later one, and `holdfast backup verify` names that.
+/// With the archived log, each backup can be restored to any point in time up to LOG UNTIL. KEY is
+/// the fingerprint of the backup's encryption key. ROOT KEY is the root key that its secrets need.
+/// A later point in time may need a later root key, which `holdfast backup verify` names.
 ///
 /// After a restore, a second table shows which cluster has replaced which, and which is a copy.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
+    /// Backup location: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
 }

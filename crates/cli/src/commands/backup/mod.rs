@@ -70,15 +70,15 @@ pub(crate) async fn run(command: &Backup, global: &Global) -> Result<(), Failure
 /// The state to read.
 #[derive(Debug, Args)]
 struct Selected {
-    /// Folder or bucket with the backups: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
+    /// Backup location: DIR, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "PLACE")]
     place: String,
-    /// Name of the backup. Default: the newest complete one that is not later than the wanted
-    /// moment.
+    /// Name of the backup. Default: the newest complete one that is not later than the point in
+    /// time.
     #[arg(value_name = "NAME", value_parser = not_empty)]
     name: Option<String>,
-    /// Choose among the backups of this cluster. Default: the one that was the newest generation at
-    /// the wanted moment.
+    /// Choose among the backups of this cluster. Default: the cluster that was the newest
+    /// generation at the point in time.
     #[arg(long, value_name = "ID", conflicts_with = "name")]
     cluster: Option<Uuid>,
     #[command(flatten)]
@@ -87,7 +87,7 @@ struct Selected {
     /// was changed.
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_KEY_FILE")]
     key_file: Vec<PathBuf>,
-    /// Read files that are not encrypted, although a key is given. Nothing proves who wrote them.
+    /// Read unencrypted files although a key is given. Such files are not authenticated.
     #[arg(long)]
     allow_unencrypted: bool,
 }

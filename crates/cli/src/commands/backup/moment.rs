@@ -8,14 +8,15 @@ use jiff::ZonedDateTime;
 
 use crate::terminal::args::time_of_day;
 
-/// The wanted moment.
+/// The point in time to restore.
 #[derive(Debug, Args)]
 pub(super) struct Until {
-    /// Continue the backup with the archived log up to this time, such as 2026-01-31T14:32:10Z. A
-    /// time of day such as 14:32:10 means the last such moment in this machine's time zone.
+    /// Point-in-time recovery: replay the archived log up to this time, such as
+    /// 2026-01-31T14:32:10Z. A time of day such as 14:32:10 means its last occurrence in this
+    /// machine's time zone.
     #[arg(long, value_name = "TIME", value_parser = past, conflicts_with = "to_index")]
     to_time: Option<Millis>,
-    /// Continue the backup with the archived log up to this log entry.
+    /// Replay the archived log up to this log entry.
     #[arg(long, value_name = "INDEX")]
     to_index: Option<u64>,
 }

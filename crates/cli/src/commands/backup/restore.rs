@@ -18,25 +18,25 @@ use crate::terminal::exit::Failure;
 use crate::terminal::output;
 use crate::terminal::progress::is_visible;
 
-/// Restore the state of a moment as the first node of a new cluster.
+/// Restore a backup or a point in time as the first node of a new cluster.
 ///
 /// Say what the new cluster is for: --replace or --copy.
 ///
-/// Without a name and a moment, this is the newest state: the newest backup, and the log that the
-/// cluster has archived since. With a name alone, it is that backup. --to-time and --to-index
-/// choose any other moment since the oldest backup.
+/// Without a name or a point in time, this restores the newest state: the newest backup, and the
+/// log that was archived since. With a name alone, it restores exactly that backup. For
+/// point-in-time recovery, --to-time and --to-index choose any state since the oldest backup.
 ///
 /// Write the configuration of that node as for any new cluster, with a new `cluster.id` and an
 /// empty data directory. This command fills the directory. Then start the node, and add the other
 /// nodes with `holdfast cluster add-learner` and `holdfast cluster promote`. If the command is
 /// interrupted, run it again: it continues where it was.
 ///
-/// The new cluster has the same accounts, deletions in progress, reserved identifiers, request ids,
+/// The new cluster has the same accounts, pending deletions, reserved identifiers, request IDs,
 /// etags and rules. It refuses the nodes, consistency tokens and cursors of the old one. Later
-/// purges, deletions, legal holds and withdrawals of consent are repeated from the ledger, which is
-/// looked for in the same place and in that of the configuration. Only --replace repeats later
-/// restrictions, revocations and removals of identifiers. The file left-out.jsonl in the data
-/// directory names them.
+/// purges, deletions, legal holds and withdrawals of consent are re-applied from the ledger, which
+/// is read from PLACE and from the backup location in the configuration. Only --replace re-applies
+/// later restrictions, revocations and removals of identifiers. The file left-out.jsonl in the data
+/// directory lists them.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[command(flatten)]

@@ -36,19 +36,19 @@ const SCRATCH_BYTES: u64 = 64 << 20;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Purpose")]
 struct For {
-    /// The new cluster takes the place of the old one, which then takes no more writes. Later
-    /// restrictions, revocations and removals of identifiers are repeated.
+    /// The new cluster replaces the old one, which is fenced and accepts no more writes. Later
+    /// restrictions, revocations and removals of identifiers are re-applied.
     #[arg(long, conflicts_with = "copy")]
     replace: bool,
-    /// The new cluster is for tests. It writes nothing to the old one's place, and no later restore
-    /// repeats its erasures.
+    /// The new cluster is for tests. It writes nothing to the old one's backup location, and no
+    /// later restore re-applies its erasures.
     #[arg(long)]
     copy: bool,
-    /// Replace this cluster even if it may still run.
+    /// Replace this cluster even if it may still run. Not needed after a clean shutdown.
     #[arg(long, value_name = "CLUSTER", requires = "replace")]
     fence: Vec<Uuid>,
-    /// Replace although the old place cannot be reached or written. Nothing then stops the old
-    /// cluster.
+    /// Replace the old cluster although its backup location cannot be reached or written. Nothing
+    /// then stops it from accepting writes.
     #[arg(long, requires_all = ["replace", "reason"], conflicts_with = "fence")]
     no_fence: bool,
     /// Restore nothing, and write the later changes to this new file, with callers and actors.
@@ -67,38 +67,38 @@ pub(crate) struct Restoring {
     /// realms/REALM/accounts/ID or realms/REALM. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = not_empty, requires = "reason")]
     spare: Vec<String>,
-    /// The same for the first word of each line in this file. `backup verify --list-erased` writes
-    /// such lines.
+    /// Like --spare, for the first word of each line in this file. `backup verify --list-erased`
+    /// writes such lines.
     #[arg(long, value_name = "FILE", requires = "reason")]
     spare_file: Option<PathBuf>,
-    /// Do not repeat the deletions, restrictions, merges and changes of credentials and identifiers
-    /// that only this actor has made. An account that it merged then escapes the bans and the purge
-    /// of its survivor. May be repeated.
+    /// Do not re-apply the deletions, restrictions, merges and changes of credentials and
+    /// identifiers that only this actor has made. An account that the actor merged then does not
+    /// get the bans or the purge of its survivor. May be repeated.
     #[arg(long, value_name = "ID", value_parser = not_empty, requires = "reason")]
     spare_by_actor: Vec<String>,
-    /// Do not repeat the lines of this plan that you have marked with `spare`.
+    /// Do not re-apply the lines of this plan that you have marked with `spare`.
     #[arg(long, value_name = "FILE", requires = "reason", conflicts_with = "plan")]
     with_plan: Option<PathBuf>,
-    /// Give yourself this long to look, such as 7d, and at most 30d. Until then no grace period
-    /// that has begun ends, and no rule for retention applies.
+    /// Pause purges for this long, such as 7d, and at most 30d. Until then, no running grace period
+    /// ends, and no retention rule applies.
     #[arg(long, value_name = "TIME", value_parser = pause, requires = "reason")]
     pause_purges: Option<Duration>,
-    /// Let the sessions and one-time codes of the restored moment go on, even those that were ended
-    /// or used since. Only a repeated ban or revocation ends those sessions again.
+    /// Keep the restored sessions and one-time codes valid, even those that were ended or used
+    /// since. Only a re-applied ban or revocation ends those sessions again.
     #[arg(long, requires = "reason")]
     keep_sessions: bool,
-    /// Go on although a ledger is missing or has gaps. The people in the lost entries come back.
+    /// Continue although a ledger is missing or has gaps. The people in the lost entries come back.
     #[arg(long, requires = "reason")]
     accept_missing_erasures: bool,
-    /// The root key is lost for good: keep the accounts, but no credentials, codes, items and
+    /// The root key is permanently lost: keep the accounts, but no credentials, codes, items or
     /// consents. Accounts that had credentials or items get the restriction `secrets_lost`.
     #[arg(long, requires = "reason")]
     give_up_secrets: bool,
-    /// Why, for the audit log of the new cluster. Required with the options that spare, pause,
-    /// accept or give up, and with --no-fence.
+    /// The reason, for the audit log of the new cluster. Required with the options that spare,
+    /// pause, keep, accept or give up, and with --no-fence.
     #[arg(long, value_name = "TEXT", value_parser = not_empty)]
     reason: Option<String>,
-    /// Opaque id of the person who has decided that.
+    /// Opaque ID of the person who made that decision.
     #[arg(long, value_name = "ID")]
     actor: Option<String>,
 }

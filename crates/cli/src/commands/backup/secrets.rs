@@ -21,7 +21,7 @@ pub(crate) struct RootKeyTrial {
     /// Fail unless the root key in this file opens the secrets.
     #[arg(long, value_name = "FILE", conflicts_with = "root_key_of")]
     pub(crate) root_key_file: Option<PathBuf>,
-    /// The same for the root keys that this configuration of a node names.
+    /// Fail unless the root keys in this node configuration open the secrets.
     #[arg(long, value_name = "CONFIG")]
     pub(crate) root_key_of: Option<PathBuf>,
 }

@@ -22,12 +22,12 @@ use crate::terminal::output;
 use crate::terminal::progress::{is_visible, thousands};
 use crate::terminal::signals::{Signals, hangup};
 
-/// Check what `restore` would restore, in a temporary directory.
+/// Test a restore in a temporary directory.
 ///
-/// Every row is read back from there and compared with what the node stored when the backup was
-/// made. Then the archived log is applied, and digests of the cluster's state prove the result.
-/// The ledger of later erasures must have no gap. Without a name and a moment, no later cluster may
-/// have overtaken the state. The command names the root key that the secrets need, and tries it if
+/// Every row is read back and compared with what the node stored at the time of the backup. Then
+/// the archived log is replayed, and digests of the cluster's state verify the result. The ledger
+/// of later erasures must have no gap. Without a name or a point in time, the state must be the
+/// newest of all generations. The command names the root key that the secrets need, and tests it if
 /// you give one.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {

@@ -1,0 +1,413 @@
+//! What the log entries after the restored state have done to each account. The history is kept in
+//! a temporary store, so memory use does not grow with the log.
+//!
+//! | family | content |
+//! |---|---|
+//! | meta, account, credential | the last version of a row; empty if it was deleted |
+//! | change | the [`Step`]s of an account |
+//! | claim | the accounts that were created later |
+//! | activity | the [`AccountNotes`] of an account |
+//! | search | the claims of all identifiers that an account has had |
+//! | audit | the restrictions with which successors began |
+//! | due | only for a plan: the ledger entries about an account |
+//!
+//! The rows of a purge are not recorded, because an account whose purge is spared must keep its
+//! ban.
+
+mod group_state;
+mod guessed_start;
+mod identifiers;
+mod merge_group;
+mod recording;
+mod restrictions;
+mod steps;
+mod stored_start;
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use holdfast_accounts::{Kind, Versioned, View as _, kind};
+use holdfast_backup::BackupError;
+use holdfast_keys::{Keyring, RootKeys};
+use holdfast_storage::engine::{Batch, Engine, EngineError, View};
+use holdfast_storage::schema::keys::{self, WrappedKey};
+use holdfast_storage::schema::{self, RowView, account, realm};
+use holdfast_types::{
+    Account, AccountId, Credential, CredentialValue, Family, Millis, Realm, RealmNumber, Restriction,
+};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::group_state::GroupState;
+use self::identifiers::Claim;
+pub(crate) use self::identifiers::claim_of;
+pub(crate) use self::merge_group::MergeGroup;
+pub(crate) use self::steps::{Action, Step};
+use crate::support::damaged;
+
+pub(crate) type SharedRealm = Arc<Versioned<Realm>>;
+
+/// An empty temporary store.
+pub struct Scratch {
+    /// The store.
+    pub engine: Arc<dyn Engine>,
+    /// Removes the store's files when it is dropped. It must be dropped after the store.
+    pub guard: Box<dyn Any + Send>,
+}
+
+/// Who has made a change, and when.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Author {
+    /// The log clock.
+    pub time: Millis,
+    /// `None`: releases before 0.3.0 did not store it.
+    pub caller: Option<String>,
+    /// The actor that the caller named. It may be empty.
+    pub actor: String,
+}
+
+/// Facts about an account that its last rows do not show.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct AccountNotes {
+    /// The number of the last successor's log that wrote the account's credentials, other than in a
+    /// merge. 0: none.
+    written_in: usize,
+    /// The restrictions from before a successor created the id again.
+    before_creation: Vec<Restriction>,
+    /// The restored credentials that the last row lacks only because the successor that wrote it
+    /// never had them, each with its creation time.
+    pub(crate) unseen: Vec<(String, Millis)>,
+    /// The valid credentials of merged accounts that the last row lacks only because the successor
+    /// that wrote it never had the merge.
+    unmoved: Vec<String>,
+}
+
+/// The log entry that a successor was restored to.
+#[derive(Clone, Copy)]
+pub(crate) struct RestorePoint {
+    /// The number of the log with that entry.
+    pub(crate) log: usize,
+    pub(crate) index: u64,
+}
+
+pub(crate) struct AccountHistory {
+    scratch: Scratch,
+    /// The state that the entries follow. For a plan, only its meta family.
+    restored: Arc<dyn View>,
+    /// The time of the restored state.
+    since: Millis,
+    /// The realms of the restored state. A later realm has no restored account.
+    pub(crate) realms: BTreeMap<RealmNumber, SharedRealm>,
+    root: Option<RootKeys>,
+    /// When the cluster whose log is being read diverged from the restored state.
+    pub(crate) fork: Millis,
+    /// The number of that log. All but the first are those of successors.
+    pub(crate) log: usize,
+    /// The entry that is being read.
+    index: u64,
+    /// For each successor, the entry that it was restored to. `None`: that entry is not after the
+    /// restored state.
+    pub(crate) starts: Vec<Option<RestorePoint>>,
+    /// How many of the first successors have stored their starts.
+    pub(crate) stored_starts: usize,
+    /// By the number of a successor's log: the incomplete archive that its restore has read.
+    open_ends: Vec<(usize, stored_start::OpenEnd)>,
+    steps_added: AtomicU64,
+    /// Each set of data keys, the newest last. A successor may give the id of a key to another one.
+    rings: Vec<(Vec<WrappedKey>, Arc<Keyring>)>,
+    /// Why a data key did not open.
+    key_error: Option<String>,
+}
+
+impl AccountHistory {
+    pub(crate) async fn new(
+        scratch: Scratch,
+        restored: Arc<dyn View>,
+        since: Millis,
+        root: Option<RootKeys>,
+    ) -> Result<Self, BackupError> {
+        let realms = realm::all(&*restored).map(|one| one.map(|one| (one.value.number, Arc::new(one))));
+        let mut history = AccountHistory {
+            realms: realms.collect::<Result<_, _>>()?,
+            scratch,
+            since,
+            restored: restored.clone(),
+            root,
+            fork: since,
+            log: 0,
+            index: 0,
+            starts: Vec::new(),
+            stored_starts: 0,
+            open_ends: Vec::new(),
+            steps_added: AtomicU64::new(0),
+            rings: vec![Default::default()],
+            key_error: None,
+        };
+        history.open_keys(&*restored).await?;
+        Ok(history)
+    }
+
+    /// Adds the data keys in `view` that the root keys can open. A later data key may need another
+    /// root key.
+    pub(crate) async fn open_keys(&mut self, view: &dyn View) -> Result<(), BackupError> {
+        let Some(root) = &self.root else { return Ok(()) };
+        let stored = keys::read(view)?.value;
+        let (wrapped, ring) = ([stored.proposed, stored.keys].concat(), Keyring::default());
+        if self.rings.iter().any(|(known, _)| *known == wrapped) {
+            return Ok(());
+        }
+        for key in &wrapped {
+            match root.unwrap(&[key.to_wrapped()]).await {
+                Ok(opened) => opened.into_iter().for_each(|one| ring.insert(key.key_id(), one)),
+                Err(error) => self.key_error = Some(error.to_string()),
+            }
+        }
+        self.rings.push((wrapped, Arc::new(ring)));
+        Ok(())
+    }
+
+    pub(crate) fn key_problem(&self) -> &str {
+        let otherwise = match self.root {
+            Some(_) => "neither the restored state nor the archived log has their data key",
+            None => "the configuration lacks their root key",
+        };
+        self.key_error.as_deref().unwrap_or(otherwise)
+    }
+
+    /// The rows that were written later.
+    pub(crate) fn view(&self) -> Arc<dyn View> {
+        self.scratch.engine.view().into()
+    }
+
+    /// The view with the last version of a row. `None`: it was deleted.
+    fn view_with(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
+        let later = self.view();
+        Ok(match later.get(family, key)? {
+            Some(value) => (!value.is_empty()).then_some(later),
+            None => Some(self.restored.clone()),
+        })
+    }
+
+    /// A row of an account in `view`, or its last version if `view` is `None`.
+    fn row<K: Kind<Key = AccountId>>(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<K::Value>, EngineError> {
+        let (family, key) = schema::key(&realm.value, &K::key(id.clone()));
+        let view = match view {
+            Some(view) => Some(view.clone()),
+            None => self.view_with(family, &key)?,
+        };
+        let Some(view) = view else { return Ok(None) };
+        let mut read = Ok(None);
+        for (_, ring) in self.rings.iter().rev() {
+            read = RowView::new(view.clone(), realm.clone())
+                .opening(ring)
+                .get::<K>(id);
+            if !is_sealed(&read) {
+                break;
+            }
+        }
+        Ok(read?.map(|row| row.value))
+    }
+
+    /// Like [`Self::row`], for a sealed row. `None`: its data key is not open.
+    fn opened<K: Kind<Key = AccountId, Value: Default>>(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<K::Value>, EngineError> {
+        match self.row::<K>(view, realm, id) {
+            read if is_sealed(&read) => Ok(None),
+            read => Ok(Some(read?.unwrap_or_default())),
+        }
+    }
+
+    /// An account in `view`. Without a view, the version after the last change of its restrictions
+    /// or its merge.
+    pub(crate) fn account(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<Account>, EngineError> {
+        self.row::<kind::Account>(view, realm, id)
+    }
+
+    /// Follows the merges of an account. Returns the last survivor, or the account itself, and the
+    /// IDs of all accounts on the way.
+    pub(crate) fn survivor(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<(Account, Vec<AccountId>)>, EngineError> {
+        let (mut last, mut holders, mut next) = (None, Vec::new(), Some(id.clone()));
+        // Merges can form a cycle only if the log has a gap.
+        while let Some(id) = next.take().filter(|id| !holders.contains(id)) {
+            if let Some(found) = self.account(view, realm, &id)? {
+                next = found.merge.as_ref().map(|merge| merge.survivor.clone());
+                last = Some(found);
+                holders.push(id);
+            }
+        }
+        Ok(last.map(|last| (last, holders)))
+    }
+
+    /// The credentials in `view`, or the last ones if `view` is `None`. Returns `None` if their
+    /// data key is not open.
+    pub(crate) fn credentials(
+        &self,
+        view: Option<&Arc<dyn View>>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<Vec<Credential>>, EngineError> {
+        self.opened::<kind::Credentials>(view, realm, id)
+    }
+
+    pub(crate) fn put(&self, family: Family, key: Bytes, value: Bytes) -> Result<(), EngineError> {
+        let mut batch = Batch::default();
+        batch.put(family, key, value);
+        self.scratch.engine.write(batch).map(drop)
+    }
+
+    /// Whether the restored state certainly lacks the account with this key.
+    pub(crate) fn is_new(&self, key: &[u8]) -> Result<bool, EngineError> {
+        Ok(self
+            .view()
+            .get(Family::Claim, key)?
+            .is_some_and(|mark| !mark.is_empty()))
+    }
+
+    /// The final restrictions of an account. `last` is its last version.
+    fn restrictions(&self, realm: &Realm, last: &Account) -> Result<Vec<Restriction>, EngineError> {
+        let mut all = last.restrictions.clone();
+        add_stricter(&mut all, &self.notes(realm, &last.id)?.before_creation);
+        Ok(all)
+    }
+
+    pub(crate) fn restrictions_in(
+        &self,
+        view: &Arc<dyn View>,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Vec<Restriction>, EngineError> {
+        let account = self.account(Some(view), realm, id)?;
+        Ok(account.map_or(Vec::new(), |one| one.restrictions))
+    }
+
+    pub(crate) fn notes(&self, realm: &Realm, id: &AccountId) -> Result<AccountNotes, EngineError> {
+        let stored = self.view().get(Family::Activity, &account::key(realm, id))?;
+        stored.map_or(Ok(AccountNotes::default()), |json| {
+            serde_json::from_slice(&json).map_err(damaged)
+        })
+    }
+
+    /// [`AccountNotes::unmoved`] of all these accounts.
+    pub(crate) fn unmoved(&self, realm: &Realm, ids: &[&AccountId]) -> Result<Vec<String>, EngineError> {
+        let mut all = Vec::new();
+        for id in ids {
+            all.extend(self.notes(realm, id)?.unmoved);
+        }
+        Ok(all)
+    }
+
+    /// The credentials that a merge in this view has brought to the survivor. `None`: that is not
+    /// known, because the merge is final or the key is not open.
+    pub(crate) fn brought(
+        &self,
+        view: &Arc<dyn View>,
+        realm: &SharedRealm,
+        (merged, survivor): (&AccountId, &AccountId),
+    ) -> Result<Option<Vec<Credential>>, EngineError> {
+        let remains = self.opened::<kind::Remains>(Some(view), realm, survivor)?;
+        let own = remains
+            .into_iter()
+            .flatten()
+            .find(|one| one.account.id == *merged);
+        let both = own.zip(self.credentials(Some(view), realm, survivor)?);
+        Ok(both.map(|(own, mut all)| {
+            all.retain(|one| own.moved.credentials.contains(&one.id));
+            all
+        }))
+    }
+}
+
+/// Whether `all` has a restriction with the code of `other` that does not end earlier.
+pub(crate) fn lasts_as_long(all: &[Restriction], other: &Restriction) -> bool {
+    let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
+    all.iter()
+        .any(|one| one.code == other.code && end(one) >= end(other))
+}
+
+/// Adds those of `others` that `all` lacks, or has with an earlier end.
+pub(crate) fn add_stricter(all: &mut Vec<Restriction>, others: &[Restriction]) {
+    for other in others {
+        if !lasts_as_long(all, other) {
+            all.retain(|one| one.code != other.code);
+            all.push(other.clone());
+        }
+    }
+}
+
+/// Whether a row cannot be opened. With a different key of the same ID, it seems damaged.
+fn is_sealed<T>(read: &Result<T, EngineError>) -> bool {
+    matches!(
+        read,
+        Err(EngineError::Locked { .. } | EngineError::Damaged { .. })
+    )
+}
+
+/// The last change of each caller and actor, oldest first.
+pub(crate) fn distinct(mut all: Vec<Author>) -> Vec<Author> {
+    all.sort_by_key(|one| one.time);
+    let last = all
+        .into_iter()
+        .map(|one| ((one.caller.clone(), one.actor.clone()), one));
+    let mut all: Vec<Author> = BTreeMap::from_iter(last).into_values().collect();
+    all.sort_by_key(|one| one.time);
+    all
+}
+
+/// Whether both credentials have the same secret. Counters and used recovery codes are ignored.
+pub(crate) fn has_same_secret(one: &Credential, other: &Credential) -> bool {
+    use CredentialValue::{Passkey, RecoveryCodes, Totp};
+    match (&one.value, &other.value) {
+        (Passkey(one), Passkey(other)) => one.raw_id == other.raw_id && one.public_key == other.public_key,
+        (Totp(one), Totp(other)) => one.secret == other.secret,
+        (RecoveryCodes(one), RecoveryCodes(other)) => one
+            .iter()
+            .map(|code| &code.hash)
+            .eq(other.iter().map(|code| &code.hash)),
+        (first, second) => first == second || one.is_rehash_of(other) || other.is_rehash_of(one),
+    }
+}
+
+/// When each recovery code was used. Empty for other kinds.
+pub(crate) fn use_times(credential: &Credential) -> Vec<Option<Millis>> {
+    match &credential.value {
+        CredentialValue::RecoveryCodes(codes) => codes.iter().map(|code| code.use_time).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// When a recovery code was last used that the old credential would still accept. `later` are the
+/// [`use_times`] of a later version.
+pub(crate) fn last_use(old: &Credential, later: &[Option<Millis>]) -> Option<Millis> {
+    let unused = use_times(old)
+        .into_iter()
+        .zip(later)
+        .filter(|(old, _)| old.is_none());
+    unused.filter_map(|(_, later)| *later).max()
+}
+
+/// Whether a credential in `last` accepts every secret that `old` accepts.
+pub(crate) fn is_still_accepted(old: &Credential, last: &[Credential]) -> bool {
+    last.iter()
+        .any(|new| has_same_secret(old, new) && last_use(old, &use_times(new)).is_none())
+}

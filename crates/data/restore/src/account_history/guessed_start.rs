@@ -1,0 +1,73 @@
+//! All guesses about the restrictions that a successor began with.
+//!
+//! Restores of release 0.5.0 did not store them. Later restores do (`stored_start`), and need these
+//! guesses only if that record is damaged or incomplete. The first change of an account in the
+//! successor's log then mixes the caller's change with what the restore had re-applied. In doubt,
+//! a restriction gets no author, so that sparing an actor cannot lift it.
+
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{AccountId, Restriction};
+
+use super::restrictions::RestrictionDiff;
+use super::{AccountHistory, Action, GroupState, MergeGroup, SharedRealm};
+
+impl AccountHistory {
+    /// If this is a successor's first change of them: the restrictions that its restore may have
+    /// given the account.
+    pub(super) fn guess_start(
+        &self,
+        realm: &SharedRealm,
+        id: &AccountId,
+    ) -> Result<Option<Vec<Restriction>>, EngineError> {
+        let restored = |id: &AccountId| self.restrictions_in(&self.restored, realm, id);
+        let mut all = restored(id)?;
+        for step in self.steps(&realm.value, id)? {
+            match step.action {
+                Action::Restrict { .. } if step.log == self.log => return Ok(None),
+                Action::Restrict { after, .. } => all.extend(after),
+                _ => {}
+            }
+        }
+        // It may also have those of an account that it was merged with.
+        let group = MergeGroup::of(std::slice::from_ref(id), |id| self.steps(&realm.value, id))?;
+        let now = group.last(
+            &group.first(restored)?,
+            &self.starts[..self.log],
+            GroupState::apply_actual,
+        );
+        all.extend(now.restrictions(id));
+        Ok(Some(all))
+    }
+}
+
+impl RestrictionDiff<'_> {
+    /// Adds the steps of an entry before which a restore may have re-applied any of `guessed`.
+    pub(super) fn store_with_guess(&self, guessed: &[Restriction]) -> Result<(), EngineError> {
+        let maybe_lifted = self.lifted_from(guessed);
+        // The entry has changed something. If there is only one candidate, no restore did that.
+        let is_unambiguous = self.changed().count() == 1 && maybe_lifted.is_empty();
+        let (mut has_set, mut named) = (false, 0);
+        for (new, mut authors) in self.newly_set() {
+            let names_other_actor = authors.is_empty() && !new.actor.is_empty();
+            if names_other_actor || (!is_unambiguous && guessed.contains(new)) {
+                authors.clear();
+            } else if authors.is_empty() {
+                authors = self.authors.to_vec();
+            }
+            has_set |= !authors.is_empty();
+            named += usize::from(!authors.is_empty() && !new.actor.is_empty());
+            self.store_set(new, authors)?;
+        }
+        // A call that adds a restriction in its own name seldom lifts another. A restore may have.
+        if self.has_merge || named == self.authors.len() {
+            return Ok(());
+        }
+        let lifted = self.lifted_from(&self.old);
+        // An entry without a visible change has lifted a restriction that a restore had re-applied.
+        // With several candidates, none is recorded, so sparing brings back too many, not too few.
+        match lifted.is_empty() && !has_set && maybe_lifted.len() == 1 {
+            true => self.store_lifts(&maybe_lifted),
+            false => self.store_lifts(&lifted),
+        }
+    }
+}

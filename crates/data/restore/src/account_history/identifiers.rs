@@ -1,0 +1,73 @@
+//! Finds the identifiers that a log entry has removed from an account, or added to it.
+//!
+//! In the log of a successor, the previous row is unknown. But adding or removing an identifier
+//! always writes its claim, so the claims in the entry show which identifiers changed.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_accounts::RowKey;
+use holdfast_machine::envelope;
+use holdfast_storage::engine::EngineError;
+use holdfast_storage::schema::{self, account};
+use holdfast_types::{Account, AccountId, Family, Identifier, Realm};
+
+use super::{AccountHistory, Action, Author, SharedRealm};
+use crate::support::damaged;
+
+/// The key of an identifier's claim.
+pub(crate) type Claim = Vec<u8>;
+
+pub(crate) fn claim_of(realm: &Realm, identifier: &Identifier) -> Claim {
+    let (_, key) = schema::key(realm, &RowKey::Claim(identifier.canonical.clone()));
+    key.to_vec()
+}
+
+fn claims(realm: &Realm, account: &Account) -> BTreeSet<Claim> {
+    account
+        .identifiers
+        .iter()
+        .map(|one| claim_of(realm, one))
+        .collect()
+}
+
+impl AccountHistory {
+    /// Adds the step of an entry that changed the identifiers in this row, and wrote the claims in
+    /// `written`. `authors` is empty for a merge or its undoing, which remove no identifier from a
+    /// person.
+    pub(super) fn store_identifiers(
+        &self,
+        realm: &SharedRealm,
+        (id, row): (&AccountId, &Bytes),
+        written: &BTreeSet<Claim>,
+        authors: Vec<Author>,
+    ) -> Result<(), EngineError> {
+        let (key, record) = (
+            account::key(&realm.value, id),
+            envelope::decode(row).map_err(damaged)?.body,
+        );
+        let after = claims(&realm.value, &account::decode(id.clone(), record)?);
+        let mut ever = match self.view().get(Family::Search, &key)? {
+            Some(json) => serde_json::from_slice(&json).map_err(damaged)?,
+            None => self.restored_claims(realm, id)?,
+        };
+        let is_removed = |claim: &&Claim| !authors.is_empty() && written.contains(*claim);
+        let action = Action::ChangeIdentifiers {
+            removed: ever.difference(&after).filter(is_removed).cloned().collect(),
+            added: after.intersection(written).cloned().collect(),
+        };
+        self.add_step(&realm.value, id, action, authors)?;
+        ever.extend(after);
+        self.put(
+            Family::Search,
+            key,
+            serde_json::to_vec(&ever).map_err(damaged)?.into(),
+        )
+    }
+
+    /// The claims of the account or its survivor in the restored state.
+    fn restored_claims(&self, realm: &SharedRealm, id: &AccountId) -> Result<BTreeSet<Claim>, EngineError> {
+        let found = self.survivor(Some(&self.restored), realm, id)?;
+        Ok(found.map_or_else(BTreeSet::new, |(account, _)| claims(&realm.value, &account)))
+    }
+}

@@ -1,0 +1,186 @@
+//! The *start* of a successor: the restrictions that its accounts had right after its restore.
+//!
+//! A restore with `--replace` stores them for every account that a later log entry has changed, and
+//! for every account in the start of a replaced successor. All other accounts keep the restrictions
+//! of the previous generation.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_backup::{BackupError, StartWriter};
+use holdfast_storage::engine::{Direction, EngineError, View};
+use holdfast_storage::schema::account;
+use holdfast_types::{AccountId, Family, Realm, Restriction};
+use serde::{Deserialize, Serialize};
+
+use super::{AccountHistory, Action, SharedRealm, Step};
+use crate::support::damaged;
+
+/// An entry of [`holdfast_backup::Start`], as JSON.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Entry {
+    Account {
+        /// The key of its row.
+        key: Vec<u8>,
+        restrictions: Vec<Restriction>,
+    },
+    OpenEnd {
+        open_end: OpenEnd,
+    },
+}
+
+impl Entry {
+    fn encode(&self) -> Result<Bytes, EngineError> {
+        Ok(serde_json::to_vec(self).map_err(damaged)?.into())
+    }
+}
+
+/// A cluster whose archive may have been incomplete, and the index of the last entry that was read.
+pub(crate) type OpenEnd = (String, u64);
+
+/// The restrictions that an account began with in each successor, in the order of the logs.
+type StartsByLog = Vec<(usize, Vec<Restriction>)>;
+
+impl AccountHistory {
+    fn starts_by_log(&self, key: &[u8]) -> Result<StartsByLog, EngineError> {
+        let stored = self.view().get(Family::Audit, key)?;
+        stored.map_or(Ok(Vec::new()), |json| {
+            serde_json::from_slice(&json).map_err(damaged)
+        })
+    }
+
+    /// Adds an entry from the start of the successor with this log. Earlier logs must come first.
+    pub(crate) fn note_start(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
+        let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged)? {
+            Entry::Account { key, restrictions } => (key, restrictions),
+            Entry::OpenEnd { open_end } => {
+                self.open_ends.push((log, open_end));
+                return Ok(());
+            }
+        };
+        let mut all = self.starts_by_log(&key)?;
+        all.retain(|(earlier, _)| *earlier != log);
+        all.push((log, restrictions));
+        let json = serde_json::to_vec(&all).map_err(damaged)?;
+        self.put(Family::Audit, key.into(), json.into())
+    }
+
+    /// Notes the last entry of a log. A start is no longer valid if the log has grown since it was
+    /// stored.
+    pub(crate) fn note_end(&mut self, cluster_id: &str, index: u64) {
+        for (log, (cluster, seen)) in &self.open_ends {
+            if cluster == cluster_id && index > *seen {
+                self.stored_starts = self.stored_starts.min(log - 1);
+            }
+        }
+    }
+
+    /// Whether all successors up to the one whose log is being read have stored their starts.
+    pub(super) fn knows_starts(&self) -> bool {
+        self.log <= self.stored_starts
+    }
+
+    /// The restrictions of an account, if a restore has set them and no log entry since.
+    pub(super) fn at_start(
+        &self,
+        realm: &Realm,
+        id: &AccountId,
+    ) -> Result<Option<Vec<Restriction>>, EngineError> {
+        let all = self.starts_by_log(&account::key(realm, id))?;
+        let Some((log, restrictions)) = all.into_iter().rfind(|(log, _)| *log <= self.log) else {
+            return Ok(None);
+        };
+        let steps = self.steps(realm, id)?;
+        let is_written = |step: &Step| step.log >= log && matches!(step.action, Action::Write { .. });
+        Ok((!steps.iter().any(is_written)).then_some(restrictions))
+    }
+
+    /// Stores the start of the new cluster in `view`. The open end is its first entry.
+    pub(crate) async fn store_start(
+        &self,
+        view: &Arc<dyn View>,
+        open_end: Option<OpenEnd>,
+        writer: &mut StartWriter<'_>,
+    ) -> Result<(), BackupError> {
+        if let Some(open_end) = open_end {
+            writer.add(Entry::OpenEnd { open_end }.encode()?).await?;
+        }
+        let later = self.view();
+        for family in [Family::Account, Family::Credential, Family::Audit] {
+            let mut after = Bound::Unbounded;
+            loop {
+                // A scan must not stay open during a write to the backup location.
+                let keys = later.scan(
+                    family,
+                    after.as_ref().map(Vec::as_slice),
+                    Bound::Unbounded,
+                    Direction::Forward,
+                );
+                let keys: Vec<_> = keys
+                    .take(1_000)
+                    .map(|row| Ok(row?.0.to_vec()))
+                    .collect::<Result<_, EngineError>>()?;
+                let Some(last) = keys.last() else { break };
+                after = Bound::Excluded(last.clone());
+                for key in keys {
+                    for entry in self.entries_for(view, &key)? {
+                        writer.add(entry.encode()?).await?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The entries for the account with this key, and for its survivors, which receive its
+    /// restrictions.
+    fn entries_for(&self, view: &Arc<dyn View>, key: &[u8]) -> Result<Vec<Entry>, EngineError> {
+        let owner = account::decode_key(key)?;
+        let is_same = |realm: &&SharedRealm| account::key(&realm.value, &owner.id) == key;
+        let Some(realm) = self.realms.get(&owner.realm).filter(is_same) else {
+            return Ok(Vec::new());
+        };
+        let holders = self.survivor(Some(view), realm, &owner.id)?;
+        let holders = holders.map_or(vec![owner.id], |(_, holders)| holders);
+        let entry = |id: &AccountId| {
+            Ok(Entry::Account {
+                key: account::key(&realm.value, id).to_vec(),
+                restrictions: self.restrictions_in(view, realm, id)?,
+            })
+        };
+        holders.iter().map(entry).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Millis;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_keeps_its_form() {
+        let stored = r#"{"key":[0,1,97],"restrictions":[{"code":"fraud","create_time":1,"expire_time":2,"case_reference":"c","actor":"kim"}]}"#;
+        let restriction = Restriction {
+            code: "fraud".into(),
+            create_time: Millis(1),
+            expire_time: Some(Millis(2)),
+            case_reference: "c".into(),
+            actor: "kim".into(),
+        };
+        let entry = Entry::Account {
+            key: vec![0, 1, 97],
+            restrictions: vec![restriction],
+        };
+        assert_eq!(serde_json::from_str::<Entry>(stored).unwrap(), entry);
+        let end = serde_json::from_str::<Entry>(r#"{"open_end":["c",7]}"#).unwrap();
+        assert_eq!(
+            end,
+            Entry::OpenEnd {
+                open_end: ("c".into(), 7)
+            }
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! Archives the entries that only a stopped node's data directory has, as a clean shutdown would
+//! have done.
+
+use std::sync::Arc;
+
+use holdfast_backup::{
+    BackupError, Format, Keys, Ledger, Life, LogArchive, LogContent, LogFile, Obstacle, Place, Stop, Stops,
+};
+use holdfast_consensus::{Amending, LogPosition, Survivor, archived_command, stored_entries};
+use holdfast_machine::{Body, State};
+use holdfast_storage::engine::{Engine, View};
+
+use crate::support::{SHARD, local};
+
+/// A file ends once it has this many bytes, before compression.
+const FILE_BYTES: usize = 32 << 20;
+
+/// Archives the rest of a stopped node's ledger and log, and records its stop. `copy` is a copy of
+/// its directory. Returns whether the backup location now has every acknowledged write.
+///
+/// The last entries of the log may not be committed. So the cluster must not run again.
+///
+/// # Errors
+/// If the location fails, has nothing of this cluster, or has another history.
+pub async fn archive_rest(
+    place: &Place,
+    survivor: &Survivor,
+    copy: Arc<dyn Engine>,
+    keys: &Keys,
+) -> Result<bool, BackupError> {
+    let (id, places) = (survivor.cluster_id.to_string(), std::slice::from_ref(place));
+    let archive = LogArchive::new(place, &id);
+    let (Some(life), Some(end)) = (Life::find(places, &id).await?, archive.newest(None, 0).await?) else {
+        return Err(Obstacle::Input.because(
+            format!("{} has no archived log of cluster {id}", place.shown()),
+            "name the place in that node's [backup]; without one, use `holdfast recover`",
+        ));
+    };
+    life.require_key(keys)?;
+    archive.require_key(&end, keys).await?;
+    let whole = Amending::of_survivor(copy, SHARD).await.map_err(local)?;
+    let (view, state, ledger) = (whole.view(), whole.state(), Ledger::new(place, &id));
+    ledger.complete(&*view, state.stamp.millis(), keys).await?;
+    complete_log(&archive, &*view, state, keys).await?;
+    let end = archive.newest(Some(&end), 0).await?.unwrap_or(end);
+    let last = survivor.last_log;
+    if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_of(&*view).await? {
+        return Err(Obstacle::State.because(
+            format!(
+                "{} ends with other entries than node {} has",
+                place.shown(),
+                survivor.node_id
+            ),
+            "use `holdfast recover` on this directory",
+        ));
+    }
+    let stop = Stop {
+        // A later leader may have replaced the entries after the archive's end.
+        log_index: last.index.min(end.last),
+        log_time: state.stamp.millis(),
+        is_whole_log: true,
+        voter_sets: survivor.voter_sets.clone(),
+    };
+    let stops = Stops::new(place, &id);
+    stops.note(survivor.node_id, &stop).await?;
+    stops.share().await?;
+    Ok(Life::find(places, &id)
+        .await?
+        .is_some_and(|life| life.stop().is_some()))
+}
+
+/// Archives the entries of a survivor's log that follow the archive, if there is one.
+pub(crate) async fn complete_log(
+    archive: &LogArchive,
+    view: &dyn View,
+    state: &State,
+    keys: &Keys,
+) -> Result<(), BackupError> {
+    let Some(mut end) = archive.newest(None, 0).await? else {
+        return Ok(());
+    };
+    let own = archive.encryption(&end).await.ok().flatten();
+    let own = own.and_then(|one| keys.with_fingerprint(&one.key_fingerprint?));
+    let (key, format) = (own.or(keys.keys.first()), Format::at_level(state.feature_level));
+    while let Some((file, mut content)) = next_file(view, &end)? {
+        let is_last = stored_entries(view, SHARD, file.last + 1).next().is_none();
+        content.state_digest = is_last.then_some(state.digest);
+        archive.write(&file, &content, format, key).await?;
+        end = file;
+    }
+    archive.share().await
+}
+
+/// The entries after this file. If the log is purged beyond it, the archive gets a gap.
+fn next_file(view: &dyn View, end: &LogFile) -> Result<Option<(LogFile, LogContent)>, BackupError> {
+    let (mut file, mut entries, mut bytes) = (end.clone(), Vec::new(), 0);
+    for stored in stored_entries(view, SHARD, end.last) {
+        let stored = stored?;
+        let (LogPosition { term, index }, command) = archived_command(&stored)?;
+        if index == end.last {
+            if term == end.last_term {
+                continue;
+            }
+            // A later leader has overwritten the survivor's last entries, so they were never
+            // committed.
+            return Ok(None);
+        }
+        // An entry that sets the clock gets a file of its own, so that a restore finds it by the
+        // file's name.
+        let sets_clock = command
+            .as_ref()
+            .is_some_and(|one| matches!(one.body, Body::SetClock { .. }));
+        if term < end.last_term || (sets_clock && !entries.is_empty()) {
+            break;
+        }
+        if entries.is_empty() {
+            file.first = index;
+        }
+        (file.last, file.last_term) = (index, term);
+        file.time = command.map_or(file.time, |command| command.wall);
+        bytes += stored.len();
+        entries.push(stored);
+        if sets_clock || bytes >= FILE_BYTES {
+            break;
+        }
+    }
+    let content = LogContent {
+        previous_term: end.last_term,
+        state_digest: None,
+        entries,
+    };
+    Ok((!content.entries.is_empty()).then_some((file, content)))
+}

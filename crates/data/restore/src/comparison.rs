@@ -1,0 +1,495 @@
+//! Compares the accounts of the new cluster with their last versions in the old one.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use holdfast_accounts::{Reinstatement, Versioned};
+use holdfast_storage::engine::{Direction, EngineError, View};
+use holdfast_storage::schema::{account, realm};
+use holdfast_types::{
+    Account, AccountId, AccountState, Credential, CredentialId, CredentialKind, Family, Identifier, Millis,
+    Realm, Restriction,
+};
+use serde::Serialize;
+
+use crate::account_history::{
+    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_of, distinct,
+    has_same_secret, is_still_accepted, last_use, lasts_as_long, use_times,
+};
+use crate::sparing::Sparing;
+
+/// The restriction for an account whose newer password or second factor is lost in the restore.
+pub const OUTDATED: &str = "credentials_outdated";
+
+/// What has happened to an account after the restored point in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// A restriction was added or extended, and is still in force.
+    Restricted,
+    /// A restriction was lifted.
+    Lifted,
+    /// A credential was revoked.
+    Revoked,
+    /// A credential got another secret, or was revoked while another one was added.
+    Replaced,
+    /// A credential was added.
+    Added,
+    /// Recovery codes were used.
+    CodesUsed,
+    /// Credentials have changed, but cannot be opened.
+    CredentialsChanged,
+    /// An identifier was removed.
+    Removed,
+}
+
+/// What the restore has done about a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    /// The new cluster lacks the change.
+    LeftOut,
+    /// The change was re-applied, or the account was restricted in its stead.
+    Repeated,
+    /// The operator has marked the change as a mistake.
+    Spared,
+}
+
+/// A change that the restored state lacks. It contains no secret, and no reason text, which may be
+/// personal data.
+#[derive(Debug)]
+pub struct Finding {
+    /// What has happened.
+    pub change: Change,
+    /// What the restore has done about it.
+    pub outcome: Outcome,
+    /// The account's realm.
+    pub realm: Arc<Versioned<Realm>>,
+    /// The account.
+    pub account: AccountId,
+    /// The restriction, credential or identifier that changed, if that is known.
+    pub part: Option<Part>,
+    /// The callers that have changed that part, oldest first.
+    pub authors: Vec<Author>,
+    /// When a recovery code was last used. A login does not record its caller.
+    pub use_time: Option<Millis>,
+    /// The survivor, if the account was merged later.
+    pub merged_into: Option<AccountId>,
+    /// Whether the account waits for its purge.
+    pub awaits_purge: bool,
+    /// Whether revoking the credential would leave the account without a second factor.
+    is_last_second_factor: bool,
+}
+
+/// A part of an account.
+#[derive(Debug)]
+pub enum Part {
+    /// The last version of a restriction.
+    Restriction(Restriction),
+    /// A credential.
+    Credential(CredentialId, CredentialKind),
+    /// An identifier of the restored account. It is personal data.
+    Identifier(Box<Identifier>),
+}
+
+impl Finding {
+    /// The change that makes the account as safe as it was. A new secret is not carried over, and
+    /// an account without its second factor is easier to enter, so those accounts are restricted.
+    pub fn repair(&self, now: Millis) -> Option<Reinstatement> {
+        let outdated = Restriction {
+            code: OUTDATED.into(),
+            create_time: now,
+            expire_time: None,
+            actor: "holdfast".into(),
+            case_reference: String::new(),
+        };
+        let (restriction, revoked) = match (self.change, &self.part) {
+            (Change::Added | Change::Lifted, _) => return None,
+            (_, Some(Part::Identifier(one))) => {
+                return Some(Reinstatement {
+                    removed: vec![one.canonical.clone()],
+                    ..Reinstatement::default()
+                });
+            }
+            (_, Some(Part::Restriction(one))) => (Some(one.clone()), None),
+            (change, Some(Part::Credential(id, _))) => (
+                (self.is_last_second_factor || change == Change::Replaced).then_some(outdated),
+                Some(*id),
+            ),
+            (_, None) => (Some(outdated), None),
+        };
+        Some(Reinstatement {
+            restrictions: Vec::from_iter(restriction),
+            revoked: Vec::from_iter(revoked),
+            ..Reinstatement::default()
+        })
+    }
+}
+
+/// The findings about the restrictions, the credentials or the identifiers of one account.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) findings: Vec<Finding>,
+    /// Whether its credentials cannot be opened.
+    pub(crate) is_sealed: bool,
+}
+
+/// All later changes that the state in `view` lacks. `later` is the view of the history.
+pub(crate) fn findings<'t>(
+    history: &'t AccountHistory,
+    later: &'t dyn View,
+    view: Arc<dyn View>,
+    sparing: &'t Sparing,
+    now: Millis,
+) -> impl Iterator<Item = Result<Found, EngineError>> + 't {
+    let rows = |family| {
+        let rows = later.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
+        rows.map(move |row| (family, row))
+    };
+    rows(Family::Account)
+        .chain(rows(Family::Credential))
+        .chain(rows(Family::Search))
+        .map(
+            move |(family, row)| match AccountComparison::of(history, sparing, &view, &row?.0)? {
+                Some(compared) if family == Family::Account => compared.restrictions(&view, now),
+                Some(compared) if family == Family::Search => Ok(compared.identifiers()),
+                Some(compared) => compared.credentials(&view),
+                None => Ok(Found::default()),
+            },
+        )
+}
+
+/// The callers that have changed a part of an account.
+#[derive(Default)]
+struct Attribution {
+    authors: Vec<Author>,
+    /// Whether the operator has spared all of these changes.
+    is_spared: bool,
+}
+
+impl Attribution {
+    /// `None` if none of the steps has an author.
+    fn of<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Option<Self> {
+        let steps = Vec::from_iter(steps);
+        let authors = distinct(steps.iter().flat_map(|step| step.authors.clone()).collect());
+        let is_spared = steps.iter().all(|step| step.is_spared);
+        (!authors.is_empty()).then_some(Attribution { authors, is_spared })
+    }
+}
+
+/// An account of the new cluster, with its last version in the later logs.
+struct AccountComparison<'t> {
+    history: &'t AccountHistory,
+    group: MergeGroup,
+    realm: &'t SharedRealm,
+    restored: Account,
+    /// The changed account, if the restored state has merged it into `restored`. A successor that
+    /// began before the merge kept the two accounts apart.
+    merged: Option<AccountId>,
+    /// The last version of the account, or of the survivor that it was merged into.
+    last: Account,
+    /// The account, and those that it was merged into.
+    holders: Vec<AccountId>,
+}
+
+impl<'t> AccountComparison<'t> {
+    /// `None` if nobody can log in to the account in the new cluster: it is purged, or was created
+    /// later.
+    fn of(
+        history: &'t AccountHistory,
+        sparing: &Sparing,
+        view: &Arc<dyn View>,
+        key: &[u8],
+    ) -> Result<Option<Self>, EngineError> {
+        let key = account::decode_key(key)?;
+        let exists = realm::read(&**view, key.realm)?
+            .is_some_and(|realm| realm.value.deletion.is_none_or(|deletion| !deletion.purged));
+        let Some(realm) = history.realms.get(&key.realm).filter(|_| exists) else {
+            return Ok(None);
+        };
+        let Some((restored, _)) = history.survivor(Some(view), realm, &key.id)? else {
+            return Ok(None);
+        };
+        let Some((mut last, mut holders)) = history.survivor(None, realm, &key.id)? else {
+            return Ok(None);
+        };
+        if matches!(restored.state(), AccountState::Deleted | AccountState::Merged) {
+            return Ok(None);
+        }
+        let merged = (restored.id != key.id).then_some(key.id);
+        if let Some(id) = merged.as_ref().filter(|_| last.id == restored.id) {
+            // The survivor has a comparison of its own.
+            (last, holders) = (last.emptied(), vec![id.clone()]);
+            last.id = id.clone();
+        }
+        Ok(Some(AccountComparison {
+            merged,
+            history,
+            group: MergeGroup::of(&holders, |id| sparing.steps(history, &realm.value, id))?,
+            realm,
+            restored,
+            last,
+            holders,
+        }))
+    }
+
+    fn is_merged(&self) -> bool {
+        self.last.id != *self.merged.as_ref().unwrap_or(&self.restored.id)
+    }
+
+    /// The authors of the wanted steps of the account and its survivors.
+    fn attribution(&self, is_wanted: impl Fn(&Step) -> bool) -> Option<Attribution> {
+        let steps = self.holders.iter().flat_map(|id| self.group.steps_of(id));
+        Attribution::of(steps.filter(|step| is_wanted(step)))
+    }
+
+    /// The callers that have changed a credential, in whichever account. If none is known, this
+    /// falls back on those who moved it, changed any credential, or merged the account.
+    fn credential_authors(&self, id: Option<CredentialId>) -> Attribution {
+        let id = id.map(|id| id.to_string()).unwrap_or_default();
+        let changes = |moves: bool| {
+            Attribution::of(self.group.steps().filter(|step| {
+                matches!(&step.action, Action::ChangeCredentials { ids, is_of_merge, .. } if *is_of_merge == moves && ids.contains(&id))
+            }))
+        };
+        changes(false)
+            .or_else(|| changes(true))
+            .or_else(|| self.attribution(|step| matches!(step.action, Action::ChangeCredentials { .. })))
+            .or_else(|| self.attribution(|step| is_merge(step) && !id.is_empty()))
+            .unwrap_or_default()
+    }
+
+    /// Whether `old` was revoked or replaced, and no unspared step has brought its secret back as
+    /// `new`.
+    fn is_revived(&self, old: &Credential, new: &Credential) -> bool {
+        let changes = |one: &Credential| {
+            let id = one.id.to_string();
+            self.group.steps().filter(move |step| {
+                matches!(&step.action, Action::ChangeCredentials { ids, is_of_merge: false, .. } if ids.contains(&id))
+            })
+        };
+        let ended = changes(old)
+            .filter(|step| !step.is_spared)
+            .map(|step| step.number)
+            .max();
+        let last = changes(new).max_by_key(|step| step.number);
+        ended.is_some_and(|ended| last.is_none_or(|last| last.is_spared || last.number < ended))
+    }
+
+    /// When one of these recovery codes was last used before a step changed the set.
+    fn earlier_use(&self, old: &Credential) -> Option<Millis> {
+        let sets = self.group.steps().flat_map(|step| match &step.action {
+            Action::ChangeCredentials { used, .. } => &used[..],
+            _ => &[],
+        });
+        let own = sets.filter(|(id, _)| *id == old.id.to_string());
+        own.filter_map(|(_, times)| last_use(old, times)).max()
+    }
+
+    /// The accounts that have held this account's credentials, in order. The last one still has
+    /// them.
+    fn credential_holders(&self) -> Result<Vec<&AccountId>, EngineError> {
+        let (mut all, mut next) = (Vec::new(), self.holders.first());
+        while let Some(id) = next.filter(|id| !all.contains(id)) {
+            all.push(id);
+            let steps = self.group.steps_of(id);
+            if self
+                .history
+                .has_own_credentials_after_merge(&self.realm.value, id, steps)?
+            {
+                break;
+            }
+            // A successor without the merge may have written the account, but not its credentials.
+            let earlier = match steps.iter().rfind(|step| is_merge(step)).map(|step| &step.action) {
+                Some(Action::Merge(survivor)) if self.merged.is_none() => Some(survivor),
+                _ => None,
+            };
+            next = self
+                .holders
+                .iter()
+                .skip_while(|one| *one != id)
+                .nth(1)
+                .or(earlier);
+        }
+        Ok(all)
+    }
+
+    fn finding(&self, change: Change, part: Option<Part>, attribution: Attribution) -> Finding {
+        Finding {
+            change,
+            outcome: if attribution.is_spared {
+                Outcome::Spared
+            } else {
+                Outcome::LeftOut
+            },
+            realm: self.realm.clone(),
+            account: self.restored.id.clone(),
+            part,
+            authors: attribution.authors,
+            use_time: None,
+            merged_into: self.is_merged().then(|| self.last.id.clone()),
+            awaits_purge: self.restored.state() == AccountState::PendingDeletion,
+            is_last_second_factor: false,
+        }
+    }
+
+    /// Finds the restrictions in force that the restored account lacks or ends earlier, and the
+    /// restored ones that were lifted.
+    fn restrictions(&self, view: &Arc<dyn View>, now: Millis) -> Result<Found, EngineError> {
+        let restored = &self.restored.restrictions;
+        let (id, starts) = (&self.holders[0], &self.history.starts);
+        let first = self
+            .group
+            .first(|id| self.history.restrictions_in(view, self.realm, id))?;
+        let last = self.group.last(&first, starts, GroupState::apply_actual);
+        let real = match self.merged.is_some() && *last.person(id) == self.restored.id {
+            // The survivor has a comparison of its own.
+            true => Vec::new(),
+            false => last.restrictions(id),
+        };
+        let wanted = self.group.restrictions(id, &real, &first, starts);
+        let mistakes = real.iter().filter(|one| !lasts_as_long(&wanted, one));
+        let all = wanted
+            .iter()
+            .map(|one| (one, false))
+            .chain(mistakes.map(|one| (one, true)));
+        let mut findings = Vec::new();
+        let mut name = |change, one: &Restriction, attribution| {
+            findings.push(self.finding(change, Some(Part::Restriction(one.clone())), attribution));
+        };
+        for (new, is_spared) in all.filter(|(new, _)| new.stands_at(now) && !lasts_as_long(restored, new)) {
+            let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
+            let attribution = Attribution::of(steps().filter(|step| step.sets(&new.code).is_some()))
+                .or_else(|| Attribution::of(steps().filter(|step| is_merge(step))));
+            let authors = attribution.unwrap_or_default().authors;
+            name(Change::Restricted, new, Attribution { authors, is_spared });
+        }
+        for old in restored
+            .iter()
+            .filter(|old| old.stands_at(now) && !lasts_as_long(&real, old))
+        {
+            let lifts = |step: &Step| {
+                step.is_about(&old.code) && matches!(step.action, Action::Restrict { lifts: true, .. })
+            };
+            if let Some(attribution) = self.attribution(lifts) {
+                let is_spared = lasts_as_long(&wanted, old);
+                name(
+                    Change::Lifted,
+                    old,
+                    Attribution {
+                        is_spared,
+                        ..attribution
+                    },
+                );
+            }
+        }
+        Ok(Found {
+            findings,
+            is_sealed: false,
+        })
+    }
+
+    /// Finds the removed identifiers. An address may belong to a stranger by now, who could use it
+    /// to reset the password.
+    fn identifiers(&self) -> Found {
+        let removed = self.restored.identifiers.iter().filter_map(|one| {
+            let attribution = Attribution::of(
+                self.group
+                    .removal(&claim_of(&self.realm.value, one), &self.holders),
+            )?;
+            Some(self.finding(
+                Change::Removed,
+                Some(Part::Identifier(one.clone().into())),
+                attribution,
+            ))
+        });
+        Found {
+            findings: removed.collect(),
+            is_sealed: false,
+        }
+    }
+
+    fn restored_credentials(&self, view: &Arc<dyn View>) -> Result<Option<Vec<Credential>>, EngineError> {
+        match &self.merged {
+            Some(id) => self.history.brought(view, self.realm, (id, &self.restored.id)),
+            None => self
+                .history
+                .credentials(Some(view), self.realm, &self.restored.id),
+        }
+    }
+
+    fn credentials(&self, view: &Arc<dyn View>) -> Result<Found, EngineError> {
+        let restored = self.restored_credentials(view)?;
+        let credential_holders = self.credential_holders()?;
+        let holder = credential_holders.last().copied().unwrap_or(&self.last.id);
+        let last = self.history.credentials(None, self.realm, holder)?;
+        let Some((restored, last)) = restored.zip(last) else {
+            let attribution = Some(self.credential_authors(None)).filter(|one| !one.authors.is_empty());
+            let changed =
+                attribution.map(|attribution| self.finding(Change::CredentialsChanged, None, attribution));
+            return Ok(Found {
+                findings: Vec::from_iter(changed),
+                is_sealed: self.merged.is_none(),
+            });
+        };
+        let succeeds =
+            |old: &Credential, new: &Credential| old.id == new.id || old.value.excludes(&new.value);
+        let is_added = |new: &&Credential| {
+            let mut olds = restored.iter();
+            !olds.any(|old| succeeds(old, new) || has_same_secret(old, new))
+        };
+        // A new phone is often added first, and the old one revoked afterwards.
+        let is_replaced = |old: &Credential| last.iter().any(|new| succeeds(old, new) || is_added(&new));
+        let is_factor = |one: &Credential| one.value.kind() != CredentialKind::PasswordHash;
+        let unseen = self.history.notes(&self.realm.value, holder)?.unseen;
+        let unmoved = self.history.unmoved(&self.realm.value, &credential_holders)?;
+        let is_unseen = |old: &Credential| {
+            let own = old.id.to_string();
+            unmoved.contains(&own)
+                || (unseen.iter().any(|(id, _)| *id == own) && !last.iter().any(|new| succeeds(old, new)))
+        };
+        let keeps_factor = restored
+            .iter()
+            .any(|old| is_factor(old) && (is_still_accepted(old, &last) || is_unseen(old)));
+        let mut found = Vec::new();
+        let mut name = |change, one: &Credential, used: Option<Millis>| {
+            let attribution = match used {
+                Some(_) => Attribution::default(),
+                None => self.credential_authors(Some(one.id)),
+            };
+            let part = Part::Credential(one.id, one.value.kind());
+            found.push(Finding {
+                use_time: used,
+                is_last_second_factor: is_factor(one) && !keeps_factor,
+                ..self.finding(change, Some(part), attribution)
+            });
+        };
+        for old in restored.iter().filter(|old| !is_unseen(old)) {
+            let new = last
+                .iter()
+                .find(|new| has_same_secret(old, new) && !self.is_revived(old, new));
+            let is_back = || new.is_some() || self.credential_authors(Some(old.id)).is_spared;
+            let used = new.and_then(|new| last_use(old, &use_times(new)));
+            match used.or_else(|| self.earlier_use(old).filter(|_| is_back())) {
+                Some(time) => name(Change::CodesUsed, old, Some(time)),
+                None if new.is_some() => {}
+                None if is_replaced(old) => name(Change::Replaced, old, None),
+                None => name(Change::Revoked, old, None),
+            }
+        }
+        for new in last
+            .iter()
+            .filter(|new| *holder == self.restored.id && is_added(new))
+        {
+            name(Change::Added, new, None);
+        }
+        Ok(Found {
+            findings: found,
+            is_sealed: false,
+        })
+    }
+}
+
+fn is_merge(step: &Step) -> bool {
+    matches!(step.action, Action::Merge(_) | Action::Unmerge(_))
+}

@@ -1,0 +1,69 @@
+//! Corrects the log clock of a restored state if the old cluster's clocks were ahead.
+
+use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
+use holdfast_consensus::Amending;
+use holdfast_machine::Body;
+use holdfast_storage::schema::{self, Record, clock::Clock};
+use holdfast_types::{Correction, Feature, Millis, Stamp};
+
+use super::{ErasureReplay, ReplayFailure};
+
+impl ErasureReplay<'_> {
+    /// The latest time that a correct clock can show.
+    fn latest(&self) -> Millis {
+        self.now.plus(CLOCK_SKEW_MS_MAX)
+    }
+
+    /// Replaces a time in the future with the present, so that it does not move the log clock
+    /// forward.
+    pub(super) fn plausible_time(&self, time: Millis) -> Millis {
+        if time > self.latest() { self.now } else { time }
+    }
+
+    /// Undoes an unconfirmed clock leap that has moved the state into the future. The new cluster
+    /// would only set its time back to the present, which revives sessions that have expired since.
+    pub(super) async fn undo_clock_leap(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+        let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
+        let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
+        let time = own.millis().minus(by_ms);
+        let is_wrong = own.millis() > self.latest() && time <= self.latest();
+        let Some(next) = own.era().next().filter(|_| is_wrong) else {
+            return Ok(());
+        };
+        record.value.confirm();
+        let correction = Correction {
+            from: since.max(own.era().at(since.millis())),
+            by_ms,
+            next: next.at(time),
+        };
+        set_clock(state, record, correction).await
+    }
+
+    /// Begins a new era if the ledger has stamps ahead of the new cluster's clock. The cluster's
+    /// own entries must sort after the re-applied ones.
+    pub(super) async fn advance_past_ledger(&self, state: &mut Amending) -> Result<(), ReplayFailure> {
+        let own = state.state().stamp;
+        let newest = self.later.entries.iter().map(|entry| entry.stamp).max();
+        let Some(newest) = newest.filter(|newest| *newest > own.next(self.latest())) else {
+            return Ok(());
+        };
+        let correction = Correction {
+            from: own,
+            by_ms: 0,
+            next: newest.era().next().unwrap_or(newest.era()).at(own.millis()),
+        };
+        let record = schema::clock::read(&*state.view())?;
+        set_clock(state, record, correction).await
+    }
+}
+
+async fn set_clock(
+    state: &mut Amending,
+    record: Record<Clock>,
+    correction: Correction,
+) -> Result<(), ReplayFailure> {
+    let (time, level) = (correction.next.millis(), Feature::ClockCorrection.level());
+    state.apply(Body::RaiseFeatureLevel { level }, time).await?;
+    let body = record.set_clock(correction, Millis(u64::MAX));
+    Ok(state.apply(body, time).await?)
+}

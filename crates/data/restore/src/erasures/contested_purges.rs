@@ -1,0 +1,71 @@
+//! Finds the purges that only an operator can decide about.
+//!
+//! Two related clusters may run at the same time. One spares an account, undoes its deletion or
+//! holds it. The other does not know that, and purges it. That purge is *contested*: it may merely
+//! have carried out the deletion that was overruled. The order of the two does not matter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_backup::History;
+use holdfast_storage::schema::ledger::Entry;
+use holdfast_types::{CaseId, Erasure};
+
+use super::final_states::Subject;
+
+/// The history and number of each entry that protects a subject from a purge. A hold is listed
+/// under its case.
+type Protections = BTreeMap<Option<CaseId>, (Arc<History>, u64)>;
+
+/// The entries that protect or purge the subjects of one realm.
+#[derive(Default)]
+pub(super) struct ContestedPurges {
+    protections: BTreeMap<Subject, Protections>,
+    /// The histories with a purge that the state lacks.
+    purges: BTreeMap<Subject, Vec<Arc<History>>>,
+}
+
+impl ContestedPurges {
+    /// Adds the next entry in the order of time. An entry that is not new is already in the
+    /// restored state.
+    pub(super) fn follow(&mut self, subject: Subject, entry: &Entry, is_new: bool, history: &Arc<History>) {
+        let (case, is_kept) = match &entry.erasure {
+            Erasure::Purged { .. } | Erasure::RealmPurged if is_new => {
+                return self.purges.entry(subject).or_default().push(history.clone());
+            }
+            Erasure::Purged { .. } => return drop(self.protections.remove(&subject)),
+            Erasure::Spared(_) if is_new => {
+                self.purges.remove(&subject);
+                (None, true)
+            }
+            Erasure::Spared(_) | Erasure::Undeleted(_) => (None, true),
+            Erasure::Deleted { .. } => (None, false),
+            Erasure::Held { case, .. } => (Some(*case), true),
+            Erasure::Lifted { case, .. } => (Some(*case), false),
+            _ => return,
+        };
+        if is_kept {
+            let protections = self.protections.entry(subject).or_default();
+            protections.insert(case, (history.clone(), entry.number));
+        } else if let Some(protections) = self.protections.get_mut(&subject) {
+            protections.remove(&case);
+        }
+    }
+
+    /// Whether an entry protects one of `covered`, and no cluster that purged `subject` knew of it.
+    /// Any legal hold also protects the realm.
+    pub(super) fn is_contested(&self, subject: &Subject, covered: &[Subject]) -> bool {
+        let Some(purges) = self.purges.get(subject) else {
+            return false;
+        };
+        let is_unknown =
+            |(of, number): &(Arc<History>, u64)| !purges.iter().any(|one| one.knows_original(of, *number));
+        let mut own = covered
+            .iter()
+            .filter_map(|one| self.protections.get(one))
+            .flatten();
+        let mut all = self.protections.values().flatten();
+        own.any(|(_, keep)| is_unknown(keep))
+            || (subject.is_none() && all.any(|(case, keep)| case.is_some() && is_unknown(keep)))
+    }
+}

@@ -1,0 +1,120 @@
+//! Records the accounts and realms that spared lines of a plan exempt from an erasure.
+//!
+//! Sparing a line removes entries from those that this restore re-applies. The old ledger still has
+//! them, so the new ledger must overrule them. Otherwise the next restore would erase those people.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_accounts::View as _;
+use holdfast_backup::Later;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::RowView;
+use holdfast_types::{AccountState, Deletion, Erasure, RealmNumber};
+
+use super::final_states::{FinalStates, Subject, name_of};
+use super::losses::has_data;
+use super::realms;
+
+/// An account or a realm that has escaped a purge or a deletion.
+pub(crate) struct Exemption {
+    pub(crate) name: String,
+    realm: RealmNumber,
+    subject: Subject,
+    /// Whether its merge was spared.
+    is_separated: bool,
+    /// The account's last survivor, or the subject itself.
+    person: Subject,
+    /// The deletion that the entries still give that person.
+    deletion: Option<Deletion>,
+}
+
+/// The final states in each realm if no line were spared.
+pub(crate) struct StatesBeforeSparing(Vec<(RowView, FinalStates)>);
+
+impl StatesBeforeSparing {
+    pub(crate) fn of(view: &Arc<dyn View>, later: &Later) -> Result<Self, EngineError> {
+        let mut all = Vec::new();
+        for realm in realms(&**view)? {
+            let final_states = FinalStates::read(&**view, &realm.value, later, Vec::new())?;
+            all.push((RowView::new(view.clone(), realm), final_states));
+        }
+        Ok(StatesBeforeSparing(all))
+    }
+
+    /// The subjects that the `amended` entries no longer erase, or only delete and no longer purge.
+    pub(crate) fn exemptions(self, amended: &Later) -> Result<Vec<Exemption>, EngineError> {
+        let mut found = Vec::new();
+        for (rows, before) in self.0 {
+            let after = FinalStates::read(rows.stored(), rows.realm(), amended, Vec::new())?;
+            let still = erased(&after);
+            for (subject, is_purged) in erased(&before) {
+                let person = subject.as_ref().map(|one| after.last_survivor(one).clone());
+                if still.get(&subject) >= Some(&is_purged) || !has_data(&rows, &after, &person)? {
+                    continue;
+                }
+                let changed = after
+                    .all
+                    .get(&person)
+                    .and_then(|final_state| final_state.change.deletion);
+                let was_merged = subject
+                    .as_ref()
+                    .is_some_and(|one| before.survivors.contains_key(one));
+                found.push(Exemption {
+                    name: name_of(rows.realm(), &subject),
+                    realm: rows.realm().number,
+                    is_separated: was_merged && person == subject,
+                    deletion: changed.flatten(),
+                    person,
+                    subject,
+                });
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// All subjects that the entries erase, each with whether it is purged.
+fn erased(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
+    let mut all = BTreeMap::new();
+    for (subject, final_state) in final_states
+        .all
+        .iter()
+        .filter(|(_, final_state)| final_state.is_erased())
+    {
+        let parts = subject.iter().flat_map(|account| final_states.person(account));
+        for one in parts.map(Some).chain([subject.clone()]) {
+            *all.entry(one).or_insert(false) |= final_state.purged.is_some();
+        }
+    }
+    all
+}
+
+/// The ledger entries that record the exemptions in one realm of the new cluster.
+pub(super) fn entries(exemptions: &[Exemption], rows: &RowView) -> Result<Vec<Erasure>, EngineError> {
+    let (mut entries, mut deletions) = (Vec::new(), Vec::new());
+    for one in exemptions.iter().filter(|one| one.realm == rows.realm().number) {
+        let deletion = match &one.subject {
+            None => rows.realm().deletion,
+            Some(account) => match holdfast_accounts::find_person(rows, account)? {
+                // An account that is merged here shares the final state of its survivor.
+                Some(found) if found.id != *account || found.state() == AccountState::Deleted => continue,
+                Some(found) => found.deletion,
+                None => {
+                    let survivor = rows.standing(one.person.as_ref().unwrap_or(account))?;
+                    survivor.map_or(one.deletion, |row| row.value.deletion)
+                }
+            },
+        };
+        entries.extend(
+            one.subject
+                .clone()
+                .filter(|_| one.is_separated)
+                .map(Erasure::MergeUndone),
+        );
+        entries.push(Erasure::Spared(one.subject.clone()));
+        deletions.extend(deletion.map(|_| Erasure::of_deletion(one.subject.clone(), deletion, false)));
+    }
+    // Sparing also ends a deletion, even that of a merged account, so these come last.
+    Ok([entries, deletions].concat())
+}

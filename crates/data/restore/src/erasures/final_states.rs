@@ -1,0 +1,411 @@
+//! Computes the final state of a realm and its accounts from the later ledger entries: purged,
+//! pending deletion, or held.
+//!
+//! The newest entry about a deletion or a hold counts, whichever ledger has it. That includes the
+//! state's own entries, which may be newer than those of a related cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_accounts::Reinstatement;
+use holdfast_backup::{History, Later};
+use holdfast_markers::planted;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::ledger::{self, Entry};
+use holdfast_types::{AccountId, CaseId, Erasure, Millis, Realm};
+
+use super::contested_purges::ContestedPurges;
+use super::merges::Merges;
+
+/// An account. `None`: the realm itself.
+pub(super) type Subject = Option<AccountId>;
+
+/// The name that operators use.
+pub(super) fn name_of(realm: &Realm, subject: &Subject) -> String {
+    match subject {
+        Some(account) => format!("realms/{}/accounts/{account}", realm.id),
+        None => format!("realms/{}", realm.id),
+    }
+}
+
+/// The subjects in this realm that these names refer to.
+pub(super) fn subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Subject> {
+    let own = name_of(realm, &None);
+    let subject = |name: &String| match name.strip_prefix(&own)? {
+        "" => Some(None),
+        rest => AccountId::new(rest.strip_prefix("/accounts/")?).ok().map(Some),
+    };
+    names.iter().filter_map(subject).collect()
+}
+
+/// What must change about an account or a realm.
+#[derive(Debug, Default)]
+pub(super) struct FinalState {
+    /// When the account or realm was purged.
+    pub(super) purged: Option<Millis>,
+    pub(super) change: Reinstatement,
+    /// Whether a rule for retention has requested its deletion.
+    pub(super) is_by_rule: bool,
+    pub(super) is_spared: bool,
+    /// Whether the last word on its deletion is a new entry that spares it or undoes the deletion.
+    is_deletion_cancelled: bool,
+    /// The account's holds in the restored state, if other accounts were merged into it.
+    pub(super) stored_holds: Vec<(CaseId, Option<Millis>)>,
+    /// The time of the last entry.
+    pub(super) time: Millis,
+}
+
+impl FinalState {
+    pub(super) fn is_erased(&self) -> bool {
+        self.purged.is_some() || self.change.deletion.flatten().is_some()
+    }
+
+    fn spare(&mut self) {
+        (self.purged, self.is_by_rule, self.is_spared) = (None, false, true);
+        self.change.deletion = (!planted!("spared-stays-pending")).then_some(None);
+    }
+
+    /// Applies the next entry. One that is not new is already in the restored state, so it only
+    /// overrules earlier entries.
+    fn follow(&mut self, entry: &Entry, is_new: bool) {
+        self.time = entry.stamp.millis();
+        self.is_deletion_cancelled = match entry.erasure {
+            Erasure::Spared(_) | Erasure::Undeleted(_) => is_new,
+            Erasure::Deleted { .. } | Erasure::Purged { .. } | Erasure::RealmPurged => false,
+            _ => self.is_deletion_cancelled,
+        };
+        match &entry.erasure {
+            Erasure::Deleted { .. } if planted!("restore-forgets-deletion") => {}
+            Erasure::Deleted {
+                deletion, is_by_rule, ..
+            } => {
+                self.change.deletion = is_new.then_some(Some(*deletion));
+                self.is_by_rule = *is_by_rule;
+            }
+            Erasure::Spared(_) if is_new => self.spare(),
+            Erasure::Undeleted(_) | Erasure::Spared(_) => {
+                (self.change.deletion, self.is_by_rule) = (is_new.then_some(None), false);
+            }
+            Erasure::Held { case, time, .. } if is_new => drop(self.change.holds.insert(*case, Some(*time))),
+            Erasure::Lifted { case, .. } if is_new => drop(self.change.holds.insert(*case, None)),
+            Erasure::Held { case, .. } | Erasure::Lifted { case, .. } => drop(self.change.holds.remove(case)),
+            Erasure::Purged { .. } | Erasure::RealmPurged if is_new => {
+                self.purged = self.purged.or(Some(self.time));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The account or realm whose final state an entry changes.
+fn subject_of(erasure: &Erasure) -> Option<Subject> {
+    match erasure {
+        Erasure::Purged { account, .. } | Erasure::Held { account, .. } | Erasure::Lifted { account, .. } => {
+            Some(Some(account.clone()))
+        }
+        Erasure::Deleted { account, .. } | Erasure::Undeleted(account) | Erasure::Spared(account) => {
+            Some(account.clone())
+        }
+        Erasure::RealmPurged => Some(None),
+        Erasure::Merged { survivor, .. } => Some(Some(survivor.clone())),
+        Erasure::MergeUndone(_) | Erasure::Withdrawn { .. } | Erasure::Replaced => None,
+    }
+}
+
+/// The final states in one realm.
+#[derive(Default)]
+pub(super) struct FinalStates {
+    pub(super) all: BTreeMap<Subject, FinalState>,
+    /// The survivor of each account that ends up merged, without a dispute.
+    pub(super) survivors: BTreeMap<AccountId, AccountId>,
+    /// The accounts that were merged into each last survivor.
+    parts: BTreeMap<AccountId, Vec<AccountId>>,
+    pub(super) contested_purges: ContestedPurges,
+    pub(super) merges: Merges,
+    /// The accounts of disputed merges that inherit a deletion or a hold, each with the survivor
+    /// that it comes from.
+    pub(super) shared: BTreeMap<AccountId, AccountId>,
+    /// Only filled if merges are disputed: the accounts that were erased directly, not through a
+    /// survivor. The value is the time of the deletion request, or `None` for a purge.
+    requests: BTreeMap<AccountId, Option<Millis>>,
+    /// The holds in force of the survivors of disputed merges.
+    holds: BTreeMap<AccountId, BTreeMap<CaseId, Entry>>,
+}
+
+impl FinalStates {
+    /// The final states of all subjects of the later entries, and of `others`.
+    pub(super) fn read(
+        view: &dyn View,
+        realm: &Realm,
+        later: &Later,
+        others: Vec<Subject>,
+    ) -> Result<Self, EngineError> {
+        let new: Vec<&Entry> = later.entries.iter().filter(|entry| entry.is_of(realm)).collect();
+        let subjects = new
+            .iter()
+            .filter_map(|entry| subject_of(&entry.erasure))
+            .chain(others);
+        let mut final_states = FinalStates {
+            all: subjects.map(|subject| (subject, FinalState::default())).collect(),
+            ..FinalStates::default()
+        };
+        if new.is_empty() && final_states.all.is_empty() {
+            return Ok(final_states);
+        }
+        final_states.merges = Merges::read(view, realm, later)?;
+        final_states.all.extend(
+            final_states
+                .merges
+                .disputed
+                .iter()
+                .map(|one| (Some(one.clone()), FinalState::default())),
+        );
+        let mut waiting = new.iter().peekable();
+        for stored in ledger::stored_after(view, 0) {
+            let known = Entry::decode(&stored?)?;
+            while let Some(entry) = waiting.next_if(|entry| entry.stamp < known.stamp) {
+                final_states.follow(entry, true, later);
+            }
+            if known.realm == realm.number {
+                final_states.follow(&known, false, later);
+                final_states.follow_merges(&known.erasure);
+            }
+        }
+        waiting.for_each(|entry| final_states.follow(entry, true, later));
+        new.iter()
+            .for_each(|entry| final_states.follow_merges(&entry.erasure));
+        final_states
+            .survivors
+            .retain(|merged, _| !final_states.merges.disputed.contains(merged));
+        for merged in final_states
+            .survivors
+            .keys()
+            .filter(|_| !planted!("merge-not-followed"))
+        {
+            let last = final_states.last_survivor(merged).clone();
+            final_states.parts.entry(last).or_default().push(merged.clone());
+        }
+        Ok(final_states)
+    }
+
+    fn follow(&mut self, entry: &Entry, is_new: bool, later: &Later) {
+        let Some(subject) = subject_of(&entry.erasure) else {
+            return;
+        };
+        let history = if is_new {
+            later.history_of(entry)
+        } else {
+            &later.own
+        };
+        if let Some(account) = subject.as_ref().filter(|_| !self.merges.disputed.is_empty()) {
+            self.follow_in_disputed_parts(account, entry, is_new, history);
+        }
+        self.follow_in(subject, entry, is_new, history);
+    }
+
+    fn follow_in(&mut self, subject: Subject, entry: &Entry, is_new: bool, history: &Arc<History>) {
+        if let Some(final_state) = self.all.get_mut(&subject) {
+            final_state.follow(entry, is_new);
+        }
+        self.contested_purges.follow(subject, entry, is_new, history);
+    }
+
+    /// Passes an entry about a survivor on to the accounts of disputed merges that it covers.
+    fn follow_in_disputed_parts(
+        &mut self,
+        account: &AccountId,
+        entry: &Entry,
+        is_new: bool,
+        history: &Arc<History>,
+    ) {
+        let mut covered = self.merges.parts(history, account, entry.stamp);
+        let is_about_deletion = matches!(
+            entry.erasure,
+            Erasure::Deleted { .. } | Erasure::Undeleted(_) | Erasure::Spared(_)
+        );
+        covered.retain(|part| {
+            self.merges.disputed.contains(part) && !(is_about_deletion && self.has_own_erasure(part, account))
+        });
+        match &entry.erasure {
+            Erasure::Held { case, .. } if self.merges.disputed_parts(account).next().is_some() => {
+                self.holds
+                    .entry(account.clone())
+                    .or_default()
+                    .insert(*case, entry.clone());
+            }
+            Erasure::Lifted { case, .. } => drop(self.holds.get_mut(account).map(|holds| holds.remove(case))),
+            Erasure::Merged { account: part, .. } => {
+                let holds = self
+                    .holds
+                    .get(account)
+                    .filter(|_| covered.contains(part))
+                    .cloned();
+                for hold in holds.into_iter().flat_map(BTreeMap::into_values) {
+                    self.follow_in(Some(part.clone()), &hold, true, history);
+                }
+                return;
+            }
+            Erasure::Deleted { .. } | Erasure::Purged { .. } => {
+                covered.retain(|part| !self.merges.is_undone(part, account));
+            }
+            Erasure::Spared(_) => covered.extend(self.sharing_with(account)),
+            _ => {}
+        }
+        self.note_request(account, &entry.erasure);
+        // The restored state stores deletions and holds only with the survivor, so they are new to
+        // a merged account.
+        let is_new = is_new || !matches!(entry.erasure, Erasure::Purged { .. } | Erasure::Spared(_));
+        for part in covered {
+            if is_about_deletion {
+                self.requests.remove(&part);
+            }
+            self.shared.insert(part.clone(), account.clone());
+            self.follow_in(Some(part), entry, is_new, history);
+        }
+    }
+
+    fn note_request(&mut self, account: &AccountId, erasure: &Erasure) {
+        match erasure {
+            Erasure::Spared(_) => self.requests.remove(account),
+            Erasure::Purged { .. } => self.requests.insert(account.clone(), None),
+            _ if self.requests.get(account) == Some(&None) => None,
+            Erasure::Deleted { deletion, .. } => {
+                self.requests.insert(account.clone(), Some(deletion.request_time))
+            }
+            Erasure::Undeleted(_) => self.requests.remove(account),
+            _ => None,
+        };
+    }
+
+    /// Whether a merged account has an erasure of its own, which no entry about its survivor may
+    /// undo. A deletion that an earlier restore copied from the survivor has the survivor's request
+    /// time.
+    fn has_own_erasure(&self, part: &AccountId, survivor: &AccountId) -> bool {
+        self.requests
+            .get(part)
+            .is_some_and(|own| own.is_none() || Some(own) != self.requests.get(survivor))
+    }
+
+    fn sharing_with(&self, survivor: &AccountId) -> Vec<AccountId> {
+        let shares = |part: &&AccountId| {
+            self.shared.get(*part) == Some(survivor) && !self.has_own_erasure(part, survivor)
+        };
+        self.merges
+            .disputed_parts(survivor)
+            .filter(shares)
+            .cloned()
+            .collect()
+    }
+
+    /// The new entries that have overruled a deletion, with their times. They may contest a purge
+    /// in the next restore, even if this state has never had that deletion.
+    pub(super) fn cancelled_deletions(&self) -> impl Iterator<Item = (Millis, Erasure)> {
+        let reprieved = self
+            .all
+            .iter()
+            .filter(|(_, final_state)| final_state.is_deletion_cancelled);
+        reprieved.filter_map(|(subject, final_state)| match subject {
+            _ if final_state.is_spared => Some((final_state.time, Erasure::Spared(subject.clone()))),
+            // The entry would say that it is not merged.
+            Some(account) if self.survivors.contains_key(account) => None,
+            _ => Some((final_state.time, Erasure::Undeleted(subject.clone()))),
+        })
+    }
+
+    fn follow_merges(&mut self, erasure: &Erasure) {
+        match erasure {
+            Erasure::Merged { account, survivor } => {
+                drop(self.survivors.insert(account.clone(), survivor.clone()))
+            }
+            // A related cluster may have had the account without its merge.
+            Erasure::MergeUndone(account)
+            | Erasure::Deleted {
+                account: Some(account),
+                ..
+            }
+            | Erasure::Undeleted(Some(account)) => drop(self.survivors.remove(account)),
+            Erasure::Purged { account, merged } => {
+                self.survivors.remove(account);
+                let parts = merged.iter().filter(|one| !self.merges.is_undone(one, account));
+                self.survivors
+                    .extend(parts.map(|one| (one.clone(), account.clone())));
+            }
+            _ => {}
+        }
+    }
+
+    /// Spares a subject at this time, together with the accounts that inherit its erasure.
+    pub(super) fn spare(&mut self, subject: Subject, now: Millis) {
+        let parts = subject.as_ref().map(|account| self.sharing_with(account));
+        for subject in parts.into_iter().flatten().map(Some).chain([subject]) {
+            let final_state = self.all.entry(subject).or_default();
+            final_state.spare();
+            final_state.time = final_state.time.max(now);
+        }
+    }
+
+    pub(super) fn of_accounts(&self) -> impl Iterator<Item = (&AccountId, &FinalState)> {
+        self.all
+            .iter()
+            .filter_map(|(subject, final_state)| Some((subject.as_ref()?, final_state)))
+    }
+
+    /// The last survivor of an account's merges, or the account itself.
+    pub(super) fn last_survivor<'f>(&'f self, account: &'f AccountId) -> &'f AccountId {
+        let chain = std::iter::successors(Some(account), |one| self.survivors.get(*one));
+        // Imported merges may form a circle.
+        chain.take(self.survivors.len() + 1).last().unwrap_or(account)
+    }
+
+    /// This account, and the accounts that end up merged into it.
+    pub(super) fn person(&self, account: &AccountId) -> Vec<AccountId> {
+        let parts = self.parts.get(account).into_iter().flatten();
+        [account].into_iter().chain(parts).cloned().collect()
+    }
+
+    /// Records that the restore has undone a merge. That copies the survivor's restored holds to
+    /// the account, so those that were lifted later must be lifted there too.
+    pub(super) fn separate(&mut self, merged: &AccountId, survivor: &AccountId) {
+        let holds = self
+            .all
+            .get(&Some(survivor.clone()))
+            .map(|final_state| final_state.change.holds.clone());
+        for (case, _) in holds.into_iter().flatten().filter(|(_, placed)| placed.is_none()) {
+            let final_state = self.all.entry(Some(merged.clone())).or_default();
+            final_state.change.holds.entry(case).or_insert(None);
+        }
+    }
+
+    /// The changes of the accounts that are not purged, with their times. A survivor's deletion and
+    /// holds also cover the accounts that were merged into it.
+    pub(super) fn changes(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
+        let kept = || {
+            self.of_accounts()
+                .filter(|(_, final_state)| final_state.purged.is_none())
+        };
+        let own = kept()
+            .map(|(account, final_state)| (account.clone(), (final_state.time, final_state.change.clone())));
+        let mut changes: BTreeMap<_, _> = own.collect();
+        for (account, final_state) in kept() {
+            for part in self.parts.get(account).into_iter().flatten() {
+                let (time, change) = changes.entry(part.clone()).or_default();
+                *time = final_state.time.max(*time);
+                let is_unchanged = |(case, _): &(CaseId, _)| !final_state.change.holds.contains_key(case);
+                change
+                    .holds
+                    .extend(final_state.stored_holds.iter().copied().filter(is_unchanged));
+                if final_state.is_erased() || final_state.is_spared {
+                    change.deletion = final_state.change.deletion;
+                }
+                change.holds.extend(
+                    final_state
+                        .change
+                        .holds
+                        .iter()
+                        .filter(|(_, placed)| placed.is_some()),
+                );
+            }
+        }
+        changes
+    }
+}

@@ -1,0 +1,210 @@
+//! Finds the accounts and realms that a restore would erase, which are those that an operator can
+//! spare.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_accounts::View as _;
+use holdfast_backup::Later;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::change::ChangeLog;
+use holdfast_storage::schema::{RowView, merge};
+use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId};
+
+use super::final_states::{FinalStates, Subject, name_of, subjects};
+use super::{ErasureReplay, due_purges, realms};
+
+/// A later erasure of an account or a realm that the restored state still has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Loss {
+    /// Whether it was purged. Otherwise its deletion is pending.
+    pub is_purged: bool,
+    /// When that was requested, as far as the ledger and the state know.
+    pub request_time: Millis,
+    /// Whether a rule for retention is known to have requested it.
+    pub is_by_rule: bool,
+}
+
+/// The accounts and realms that are purged or pending deletion after a restore of this state, by
+/// name.
+///
+/// # Errors
+/// If the state cannot be read.
+pub fn losses(view: &Arc<dyn View>, later: &Later) -> Result<BTreeMap<String, Loss>, EngineError> {
+    let (mut losses, mut pending) = (BTreeMap::new(), due_purges(&**view, Millis(u64::MAX))?);
+    for realm in realms(&**view)? {
+        let accounts = pending
+            .remove(&realm.value.number)
+            .into_iter()
+            .flatten()
+            .map(Some);
+        let others = accounts.chain(realm.value.deletion.map(|_| None));
+        let final_states = FinalStates::read(&**view, &realm.value, later, others.collect())?;
+        let rows = RowView::new(view.clone(), realm.clone());
+        for subject in final_states.all.keys() {
+            losses.extend(
+                loss(&rows, &final_states, subject)?.map(|loss| (name_of(&realm.value, subject), loss)),
+            );
+        }
+    }
+    Ok(losses)
+}
+
+fn loss(rows: &RowView, final_states: &FinalStates, subject: &Subject) -> Result<Option<Loss>, EngineError> {
+    let Some(final_state) = final_states.all.get(subject) else {
+        return Ok(None);
+    };
+    let stored = match subject {
+        None => rows.realm().deletion,
+        Some(_) if !has_data(rows, final_states, subject)? => return Ok(None),
+        Some(account) => rows.standing(account)?.and_then(|row| row.value.deletion),
+    };
+    let pending = final_state.change.deletion.unwrap_or(stored);
+    let time = pending
+        .map(|deletion| deletion.request_time)
+        .or(final_state.purged);
+    Ok(time.map(|request_time| Loss {
+        is_purged: final_state.purged.is_some(),
+        request_time,
+        is_by_rule: final_state.is_by_rule,
+    }))
+}
+
+/// Whether the state has more than a tombstone of this person.
+pub(super) fn has_data(
+    rows: &RowView,
+    final_states: &FinalStates,
+    subject: &Subject,
+) -> Result<bool, EngineError> {
+    for account in subject.iter().flat_map(|account| final_states.person(account)) {
+        if holdfast_accounts::find_person(rows, &account)?
+            .is_some_and(|one| one.state() != AccountState::Deleted)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(subject.is_none())
+}
+
+/// Whether the account ends up separate, but its merge in the restored state can no longer be
+/// undone.
+fn stays_merged(
+    rows: &RowView,
+    final_states: &FinalStates,
+    account: &AccountId,
+) -> Result<bool, EngineError> {
+    let Some(stored) = rows.standing(account)?.and_then(|row| row.value.merge) else {
+        return Ok(false);
+    };
+    let is_purged = |one: &AccountId| {
+        final_states
+            .all
+            .get(&Some(one.clone()))
+            .is_some_and(|final_state| final_state.purged.is_some())
+    };
+    if final_states.survivors.get(account) == Some(&stored.survivor)
+        || (is_purged(account) && is_purged(&stored.survivor))
+    {
+        return Ok(false);
+    }
+    let log_clock = ChangeLog::open(rows.stored(), ShardId(0), 0)?
+        .state
+        .stamp
+        .millis();
+    // Undoing a merge needs this row, which `--give-up-secrets` deletes.
+    let remains = merge::key(rows.realm(), &stored.survivor);
+    Ok(stored.undo_time.is_none_or(|time| time <= log_clock)
+        || rows.stored().get(RowKind::Remains.family(), &remains)?.is_none())
+}
+
+/// The subjects on which two clusters disagree, each with the reason. The operator must spare them.
+fn conflicts(
+    rows: &RowView,
+    final_states: &FinalStates,
+    later: &Later,
+) -> Result<BTreeMap<Subject, &'static str>, EngineError> {
+    const CONTESTED: &str = "was spared, undeleted or held in one cluster, and purged by another that may not have \
+                             known that; spare it, and purge it in the new cluster if that was asked for";
+    const FINAL: &str = "was separated from its survivor in another cluster, but that merge is final in this state; \
+                         restore an earlier moment, or spare it, and remove that person's credentials and data from \
+                         the survivor before clients connect";
+    let mut found = BTreeMap::new();
+    for (subject, _) in final_states
+        .all
+        .iter()
+        .filter(|(_, final_state)| final_state.purged.is_some())
+    {
+        let mut covered = vec![subject.clone()];
+        for account in subject.iter().flat_map(|account| final_states.person(account)) {
+            let holder = holdfast_accounts::find_person(rows, &account)?;
+            covered.extend(holder.map(|one| Some(one.id)));
+            covered.push(Some(account));
+        }
+        if final_states.contested_purges.is_contested(subject, &covered) {
+            found.insert(subject.clone(), CONTESTED);
+        }
+    }
+    for entry in &later.entries {
+        if let Erasure::MergeUndone(account) = &entry.erasure
+            && entry.is_of(rows.realm())
+            && stays_merged(rows, final_states, account)?
+        {
+            found.insert(Some(account.clone()), FINAL);
+        }
+    }
+    Ok(found)
+}
+
+impl ErasureReplay<'_> {
+    /// The spared names for which sparing would do nothing, and those that must be spared because
+    /// two clusters disagree, each with the reason.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub(crate) fn sparing_errors(
+        &self,
+        view: &Arc<dyn View>,
+    ) -> Result<BTreeMap<String, &'static str>, EngineError> {
+        const ABSENT: &str =
+            "does not exist at the restored moment; check the name, and choose a moment before the purge";
+        const KEPT: &str = "is not deleted, and the ledger has no purge of it after the restored moment";
+        const MERGED: &str = "was merged; name the survivor of the merge";
+        const IN_REALM: &str = "is in a realm that was deleted; spare the realm, too";
+        let mut wrong: BTreeMap<_, _> = self.spared.iter().map(|name| (name.clone(), ABSENT)).collect();
+        for realm in realms(&**view)? {
+            let spared = subjects(&realm.value, self.spared);
+            if spared.is_empty() && !self.later.entries.iter().any(|entry| entry.is_of(&realm.value)) {
+                continue;
+            }
+            let final_states =
+                FinalStates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
+            let rows = RowView::new(view.clone(), realm.clone());
+            let loses_realm = !spared.contains(&None) && loss(&rows, &final_states, &None)?.is_some();
+            let conflicts = conflicts(&rows, &final_states, self.later)?;
+            for (subject, why) in &conflicts {
+                if (!loses_realm || subject.is_none()) && has_data(&rows, &final_states, subject)? {
+                    wrong.insert(name_of(&realm.value, subject), *why);
+                }
+            }
+            for subject in &spared {
+                let name = name_of(&realm.value, subject);
+                // An earlier restore may have spared it, or someone has undone the deletion.
+                let was_deleted = final_states
+                    .all
+                    .get(subject)
+                    .is_some_and(|final_state| final_state.change.deletion.is_some());
+                match subject {
+                    _ if !has_data(&rows, &final_states, subject)? => None,
+                    _ if loses_realm => wrong.insert(name, IN_REALM),
+                    _ if conflicts.contains_key(subject) => wrong.remove(&name),
+                    Some(account) if final_states.survivors.contains_key(account) => {
+                        wrong.insert(name, MERGED)
+                    }
+                    _ if was_deleted || loss(&rows, &final_states, subject)?.is_some() => wrong.remove(&name),
+                    _ => wrong.insert(name, KEPT),
+                };
+            }
+        }
+        Ok(wrong)
+    }
+}

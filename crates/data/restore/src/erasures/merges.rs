@@ -1,0 +1,211 @@
+//! Which accounts were merged in which cluster.
+//!
+//! A restore does not re-apply merges, so related clusters can have different ones. An entry
+//! applies to its account, and to the accounts that were merged into it *in the cluster that wrote
+//! the entry*. A merge is *disputed* once a cluster without it has an entry about one of its
+//! accounts. The two accounts then have separate final states, and a restore separates them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_backup::{History, Later};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::ledger::{self, Entry};
+use holdfast_types::{AccountId, Erasure, Realm, Stamp};
+
+/// A merge of an account, or its undoing.
+struct Event {
+    stamp: Stamp,
+    number: u64,
+    history: Arc<History>,
+    /// `None`: the event undoes a merge.
+    survivor: Option<AccountId>,
+    /// Whether an earlier restore of this state has read the event, and has not re-applied it.
+    is_earlier: bool,
+    /// The entries that dispute the merge. A cluster that has re-applied one has separated the
+    /// accounts.
+    disputes: Vec<(Arc<History>, u64)>,
+}
+
+impl Event {
+    fn counts_in(&self, history: &History) -> bool {
+        history.has(&self.history, self.number)
+            || (self.survivor.is_none() && history.knows(&self.history, self.number))
+    }
+}
+
+/// The merges in one realm.
+#[derive(Default)]
+pub(super) struct Merges {
+    /// By merged account, in the order of time.
+    events: BTreeMap<AccountId, Vec<Event>>,
+    /// By survivor, all accounts that were ever merged into it.
+    ever_merged: BTreeMap<AccountId, BTreeSet<AccountId>>,
+    /// The merged accounts of the disputed merges.
+    pub(super) disputed: BTreeSet<AccountId>,
+    /// The accounts whose merge a new entry undoes.
+    pub(super) undone: BTreeSet<AccountId>,
+}
+
+/// The accounts that an entry treats as separate, unmerged accounts.
+fn accounts_of(erasure: &Erasure) -> &[AccountId] {
+    match erasure {
+        Erasure::Purged { account, .. }
+        | Erasure::Merged { account, .. }
+        | Erasure::Held { account, .. }
+        | Erasure::Lifted { account, .. } => std::slice::from_ref(account),
+        Erasure::Deleted { account, .. } | Erasure::Undeleted(account) => account.as_slice(),
+        Erasure::Withdrawn { accounts, .. } => accounts,
+        Erasure::MergeUndone(_) | Erasure::Spared(_) | Erasure::RealmPurged | Erasure::Replaced => &[],
+    }
+}
+
+impl Merges {
+    pub(super) fn read(view: &dyn View, realm: &Realm, later: &Later) -> Result<Self, EngineError> {
+        let mut merges = Merges::default();
+        for stored in ledger::stored_after(view, 0) {
+            let known = Entry::decode(&stored?)?;
+            if known.realm == realm.number {
+                merges.add(&known, &later.own, false);
+            }
+        }
+        let earlier = later
+            .earlier
+            .iter()
+            .map(|(entry, history)| (entry, history, true));
+        let new = later
+            .entries
+            .iter()
+            .map(|entry| (entry, later.history_of(entry), false));
+        let mut read: Vec<_> = earlier
+            .chain(new)
+            .filter(|(entry, ..)| entry.is_of(realm))
+            .collect();
+        read.sort_by_key(|(entry, ..)| entry.stamp);
+        for (entry, history, is_earlier) in &read {
+            merges.add(entry, history, *is_earlier);
+        }
+        for (entry, history, is_earlier) in read {
+            for account in accounts_of(&entry.erasure) {
+                let mut found = merges.disputed_by(entry, history, account);
+                // The state lacks these merges, and no new entry has them.
+                let parts = merges.parts(history, account, entry.stamp).into_iter();
+                found.extend(parts.filter(|part| merges.was_left_out(part, history, entry.stamp, later)));
+                merges.disputed.extend(found.into_iter().filter(|_| !is_earlier));
+            }
+            if let (Erasure::MergeUndone(account), false) = (&entry.erasure, is_earlier) {
+                merges.undone.insert(account.clone());
+            }
+        }
+        Ok(merges)
+    }
+
+    fn add(&mut self, entry: &Entry, history: &Arc<History>, is_earlier: bool) {
+        let (account, survivor) = match &entry.erasure {
+            Erasure::Merged { account, survivor } => {
+                self.ever_merged
+                    .entry(survivor.clone())
+                    .or_default()
+                    .insert(account.clone());
+                (account, Some(survivor.clone()))
+            }
+            Erasure::MergeUndone(account) => (account, None),
+            _ => return,
+        };
+        let events = self.events.entry(account.clone()).or_default();
+        let event = Event {
+            stamp: entry.stamp,
+            number: entry.number,
+            history: history.clone(),
+            survivor,
+            is_earlier,
+            disputes: Vec::new(),
+        };
+        events.insert(events.partition_point(|one| one.stamp <= entry.stamp), event);
+    }
+
+    /// Notes which merges an entry about this account disputes, and returns their merged accounts.
+    fn disputed_by(&mut self, entry: &Entry, history: &Arc<History>, account: &AccountId) -> Vec<AccountId> {
+        let mut found = Vec::new();
+        for merged in self
+            .ever_merged
+            .get(account)
+            .into_iter()
+            .flatten()
+            .chain([account])
+        {
+            let there = self
+                .merge_in(history, merged, entry.stamp)
+                .and_then(|one| one.survivor.clone());
+            // Undoing a merge says that these are two people, so the merge counts in no cluster.
+            let newest_first = self.events.get_mut(merged).into_iter().flatten().rev();
+            for merge in newest_first.take_while(|one| one.survivor.is_some()) {
+                let is_concerned = merged == account || merge.survivor.as_ref() == Some(account);
+                if is_concerned && merge.survivor != there && !merge.history.knows(history, entry.number) {
+                    merge.disputes.push((history.clone(), entry.number));
+                    found.extend((!merge.is_earlier).then(|| merged.clone()));
+                }
+            }
+        }
+        found
+    }
+
+    /// Whether an account is merged in this history by an entry that an earlier restore has read,
+    /// and the state's own history has not merged it likewise.
+    fn was_left_out(&self, account: &AccountId, history: &History, at: Stamp, later: &Later) -> bool {
+        let own = self.merge_in(&later.own, account, Stamp(u64::MAX));
+        self.merge_in(history, account, at)
+            .is_some_and(|merge| merge.is_earlier && own.is_none_or(|own| own.survivor != merge.survivor))
+    }
+
+    /// The merge that an account had in a history at this time.
+    fn merge_in(&self, history: &History, account: &AccountId, at: Stamp) -> Option<&Event> {
+        let last = self
+            .events
+            .get(account)?
+            .iter()
+            .rfind(|one| one.stamp <= at && one.counts_in(history))?;
+        let is_separated = last
+            .disputes
+            .iter()
+            .any(|(of, number)| history.knows(of, *number));
+        (last.survivor.is_some() && !is_separated).then_some(last)
+    }
+
+    /// The accounts that were merged into this one, directly or not, in a history at this time.
+    pub(super) fn parts(&self, history: &History, account: &AccountId, at: Stamp) -> BTreeSet<AccountId> {
+        let (mut waiting, mut parts) = (vec![account], BTreeSet::new());
+        while let Some(survivor) = waiting.pop() {
+            for merged in self.ever_merged.get(survivor).into_iter().flatten() {
+                let into = self
+                    .merge_in(history, merged, at)
+                    .and_then(|one| one.survivor.as_ref());
+                // Imported merges may form a circle.
+                if into == Some(survivor) && parts.insert(merged.clone()) {
+                    waiting.push(merged);
+                }
+            }
+        }
+        parts
+    }
+
+    /// Whether some cluster has undone the last merge of an account into this survivor. A cluster
+    /// that still has the merge would then erase another person with the survivor.
+    pub(super) fn is_undone(&self, account: &AccountId, survivor: &AccountId) -> bool {
+        let events = self.events.get(account).map_or(&[][..], Vec::as_slice);
+        let is_merge = |one: &&Event| one.survivor.as_ref() == Some(survivor);
+        // A merge from before the ledger began has no entry.
+        let merge = events.iter().rfind(is_merge);
+        let mut since = events.iter().rev().take_while(|one| !is_merge(one));
+        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.counts_in(&one.history)))
+    }
+
+    /// The accounts of disputed merges into this one, in any history.
+    pub(super) fn disputed_parts(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
+        self.ever_merged
+            .get(account)
+            .into_iter()
+            .flatten()
+            .filter(|one| self.disputed.contains(*one))
+    }
+}

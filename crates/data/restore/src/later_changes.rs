@@ -1,0 +1,370 @@
+//! Reads the changes of restrictions, credentials and identifiers that follow the restored state,
+//! and re-applies them. They come from the log of the state's cluster, and from the logs of its
+//! *successors*, the clusters that have replaced it.
+
+mod related_clusters;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_backup::{BackupError, Life};
+use holdfast_consensus::{Amending, LogPosition, Moment};
+use holdfast_machine::State;
+use holdfast_markers::reached;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::ledger;
+use holdfast_types::{Millis, counted};
+
+use crate::account_history::{AccountHistory, RestorePoint};
+use crate::comparison::{self, Outcome};
+use crate::erasures::ErasureReplay;
+use crate::log_reader::LogReader;
+use crate::options::Surroundings;
+use crate::preflight::Asked;
+use crate::report::{Changes, Ending};
+
+/// The changes after a restored state, as far as the logs have been read.
+pub(crate) struct LaterChanges<'a> {
+    asked: &'a Asked<'a>,
+    /// The restored state, before any change is re-applied.
+    pub(crate) view: Arc<dyn View>,
+    since: Millis,
+    /// The last entry of the state, if it is wanted as the newest.
+    newest_index: Option<u64>,
+    /// The log of the state's cluster, followed by those of its successors.
+    logs: Vec<LogReader<'a>>,
+    /// The logs of the related clusters whose changes count. Only [`LaterChanges::finish`] finds
+    /// them.
+    relatives: Vec<LogReader<'a>>,
+    /// See [`AccountHistory::starts`].
+    starts: Vec<Option<RestorePoint>>,
+    /// `None`: no later entry is archived.
+    history: Option<AccountHistory>,
+    /// Why changes may be missing, apart from the problems of the logs.
+    pub(crate) unknown: Vec<String>,
+    /// The clusters that have confirmed the fence, and have archived every write before it.
+    pub(crate) fenced: BTreeSet<String>,
+}
+
+impl<'a> LaterChanges<'a> {
+    pub(crate) fn after(
+        asked: &'a Asked<'a>,
+        (view, state, position): (Arc<dyn View>, State, LogPosition),
+    ) -> Self {
+        let (kin, since) = (&asked.kin, state.stamp.millis());
+        let successors = kin
+            .successors
+            .iter()
+            .filter(|id| kin.lineage.relatives.get(*id) != Some(&false));
+        let mut logs = vec![LogReader::after(kin, state, position)];
+        let mut starts = Vec::new();
+        for descent in successors.filter_map(|id| asked.generations.descent(id)) {
+            let parent = logs.iter().position(|log| log.cluster_id() == descent.from);
+            let fork = parent.map_or(since, |log| logs[log].fork).min(descent.log_time);
+            let index = descent.log_index;
+            let parent = parent.filter(|log| *log > 0 || index > position.index);
+            starts.push(parent.map(|log| RestorePoint { log, index }));
+            logs.push(LogReader::of_successor(kin, descent, fork));
+        }
+        LaterChanges {
+            asked,
+            view,
+            since,
+            newest_index: asked.origin.newest().map(|_| position.index),
+            logs,
+            relatives: Vec::new(),
+            starts,
+            history: None,
+            unknown: Vec::new(),
+            fenced: BTreeSet::new(),
+        }
+    }
+
+    /// Marks the state as inexact: it may lack the last entries up to its position.
+    pub(crate) fn inexact(mut self) -> Self {
+        self.logs = self.logs.into_iter().map(LogReader::inexact).collect();
+        self
+    }
+
+    pub(crate) fn history(&self) -> Option<&AccountHistory> {
+        self.history.as_ref()
+    }
+
+    /// Returns the history, and creates an empty one if there is none yet.
+    pub(crate) async fn open(
+        &mut self,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<&mut AccountHistory, BackupError> {
+        let history = match self.history.take() {
+            Some(history) => history,
+            None => {
+                let root = self.asked.order.root.keys.clone();
+                let mut history =
+                    AccountHistory::new(surroundings.scratch()?, self.view.clone(), self.since, root).await?;
+                history.starts.clone_from(&self.starts);
+                // A successor that was restored to an earlier point in time may use the keys of the
+                // backup.
+                history.open_keys(&self.asked.metadata.meta).await?;
+                for (at, log) in self.logs.iter().enumerate().skip(1) {
+                    if !Box::pin(self.read_start(&mut history, at, log.cluster_id(), surroundings)).await? {
+                        break;
+                    }
+                    history.stored_starts = at;
+                }
+                history
+            }
+        };
+        Ok(self.history.insert(history))
+    }
+
+    /// Loads the stored start of the successor with this log into the history. Returns whether it
+    /// has one.
+    async fn read_start(
+        &self,
+        history: &mut AccountHistory,
+        log: usize,
+        id: &str,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<bool, BackupError> {
+        let kin = &self.asked.kin;
+        let read = async {
+            for place in &kin.places {
+                let start = holdfast_backup::Start::new(place, id);
+                let Some(files) = start.files().await? else {
+                    continue;
+                };
+                for file in files {
+                    let entries = start.read(file, &kin.keys).await?;
+                    entries
+                        .iter()
+                        .try_for_each(|entry| history.note_start(log, entry))?;
+                }
+                return Ok(true);
+            }
+            Ok::<_, BackupError>(false)
+        };
+        match read.await {
+            // As with a damaged log file, continue: the restore may be the remedy for the damage.
+            Err(error) if !error.is_outage() => {
+                surroundings.note(format!(
+                    "warning: what cluster {id} began with is worked out from the logs: {error}"
+                ));
+                Ok(false)
+            }
+            read => read,
+        }
+    }
+
+    /// Stores the restrictions that the new cluster in `view` begins with, unless later changes may
+    /// be missing.
+    async fn store_start(
+        &mut self,
+        view: Arc<dyn View>,
+        is_known: bool,
+        ending: &Ending,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<(), BackupError> {
+        let (order, successors) = (self.asked.order, self.starts.len());
+        let (Some(place), Some(key)) = (&self.asked.new_place, &order.archives_with) else {
+            return Ok(());
+        };
+        let start = holdfast_backup::Start::new(place, &order.new_id());
+        let mut writer = start.begin(key.as_ref(), surroundings.now()).await?;
+        let last = self.logs.last().filter(|_| !ending.is_complete);
+        let open_end = last.map(|log| (log.cluster_id().to_owned(), log.last_index()));
+        let history = Box::pin(self.open(surroundings)).await?;
+        if !is_known || history.stored_starts < successors {
+            return writer.abandon().await;
+        }
+        Box::pin(history.store_start(&view, open_end, &mut writer)).await?;
+        writer.finish().await
+    }
+
+    /// Reads what was archived since the last call.
+    pub(crate) async fn read_new_files(
+        &mut self,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<(), BackupError> {
+        for at in 0..self.logs.len() {
+            if !self.logs[at].find().await? {
+                continue;
+            }
+            if self.history.is_none() {
+                surroundings.note(
+                    "reading the archived log for later restrictions and changes of credentials".into(),
+                );
+                self.open(surroundings).await?;
+            }
+            if let Some(history) = &mut self.history {
+                (history.log, history.fork) = (at, self.logs[at].fork);
+                self.logs[at].read_into(history, Moment::Newest).await?;
+                history.note_end(self.logs[at].cluster_id(), self.logs[at].last_index());
+            }
+        }
+        Ok(())
+    }
+
+    /// Until when changes are known, and why some may be missing.
+    pub(crate) async fn coverage(&self) -> Result<Changes, BackupError> {
+        let mut unknown = Vec::new();
+        for (at, log) in self.logs.iter().enumerate() {
+            let id = log.cluster_id();
+            let of = if at == 0 {
+                String::new()
+            } else {
+                format!("cluster {id}: ")
+            };
+            unknown.extend(log.problems.iter().map(|flaw| format!("{of}{flaw}")));
+            if at == 0 && !log.is_archived {
+                unknown.push("no archived log continues this state".to_owned());
+            } else if !log.is_archived && Life::find(&self.asked.kin.places, id).await?.is_some() {
+                unknown.push(format!("{of}it has run, but has no archived log"));
+            }
+            let descents = self
+                .logs
+                .iter()
+                .filter_map(|one| self.asked.generations.descent(one.cluster_id()));
+            let taken = descents
+                .filter(|one| one.from == id)
+                .map(|one| one.log_index)
+                .max();
+            if let Some(index) = taken.filter(|index| log.is_archived && *index > log.last_index()) {
+                unknown.push(format!(
+                    "{of}the archived log lacks the entries {} to {index}",
+                    log.last_index() + 1
+                ));
+            }
+        }
+        unknown.extend(self.asked.kin.gaps.iter().cloned());
+        unknown.extend(self.others().await?.into_iter().map(|(id, sign)| {
+            format!("cluster {id} {sign}; if it has served the same people, its changes are not listed")
+        }));
+        unknown.extend(self.unknown.iter().cloned());
+        Ok(Changes {
+            counts: BTreeMap::new(),
+            known_until: self
+                .logs
+                .iter()
+                .rfind(|log| log.is_archived)
+                .map_or(self.since, LogReader::time),
+            unknown,
+            ending: self.ending().await?,
+        })
+    }
+
+    /// Whether the log archive of the last cluster that has run is complete.
+    async fn ending(&self) -> Result<Ending, BackupError> {
+        for log in self.logs.iter().rev() {
+            let id = log.cluster_id();
+            let Some(life) = Life::find(&self.asked.kin.places, id).await? else {
+                continue;
+            };
+            let reached = self.newest_index.unwrap_or(log.last_index());
+            let has_stop = life.stop().is_some_and(|stop| stop.log_index <= reached);
+            // A successor whose backup location is lost may have acknowledged more writes.
+            let is_read = log.is_archived && log.problems.is_empty() && self.asked.kin.gaps.is_empty();
+            return Ok(Ending {
+                cluster_id: id.to_owned(),
+                archive: log.is_archived.then(|| life.place().shown().to_owned()),
+                is_complete: is_read && self.unknown.is_empty() && (has_stop || self.fenced.contains(id)),
+            });
+        }
+        Ok(Ending {
+            cluster_id: self.asked.origin.cluster_id().to_owned(),
+            ..Ending::default()
+        })
+    }
+
+    /// The clusters that may have served later, but whose logs are not read.
+    async fn others(&self) -> Result<BTreeMap<String, &'static str>, BackupError> {
+        let (kin, mut others) = (&self.asked.kin, BTreeMap::new());
+        for place in &kin.places {
+            // A successor can serve for hours before its first backup is complete, so bootstraps
+            // count too.
+            for id in place.founded_after(self.since).await? {
+                others.entry(id).or_insert("was founded later");
+            }
+            for manifest in place
+                .list()
+                .await?
+                .into_iter()
+                .filter_map(|backup| backup.manifest)
+            {
+                if manifest
+                    .shard()
+                    .is_ok_and(|shard| shard.time() > Some(self.since))
+                {
+                    others.insert(manifest.cluster_id, "has later backups");
+                }
+            }
+        }
+        let answers = kin.lineage.answers(&ledger::stages(&*self.view)?.value);
+        let logs = || self.logs.iter().chain(&self.relatives);
+        let is_read = |id: &String| logs().any(|log| log.cluster_id() == id);
+        others.retain(|id, _| !is_read(id) && answers.get(id) != Some(&false));
+        Ok(others)
+    }
+
+    /// Compares the accounts of the new cluster with their last versions. With `erasure_replay`, it
+    /// re-applies the changes that are not spared.
+    pub(crate) async fn finish(
+        mut self,
+        state: &mut Amending,
+        erasure_replay: Option<&ErasureReplay<'_>>,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<Changes, BackupError> {
+        let has_news = Box::pin(self.find_relatives()).await?;
+        let mut changes = self.coverage().await?;
+        Box::pin(self.compare(state, erasure_replay, &mut changes, surroundings)).await?;
+        if erasure_replay.is_some() {
+            let is_known = changes.unknown.is_empty() && !has_news;
+            Box::pin(self.store_start(state.view(), is_known, &changes.ending, surroundings)).await?;
+        }
+        Box::pin(self.read_relatives(state, erasure_replay, &mut changes, surroundings)).await?;
+        surroundings.found_all(&changes)?;
+        Ok(changes)
+    }
+
+    /// Counts and reports the differences between the state and the history.
+    async fn compare(
+        &self,
+        state: &mut Amending,
+        erasure_replay: Option<&ErasureReplay<'_>>,
+        changes: &mut Changes,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<(), BackupError> {
+        if let Some(history) = &self.history {
+            let (later, now, mut sealed) = (history.view(), surroundings.now(), 0);
+            for found in comparison::findings(history, &*later, state.view(), &self.asked.order.sparing, now)
+            {
+                let found = found?;
+                sealed += u64::from(found.is_sealed);
+                for mut finding in found.findings {
+                    if let Some(erasure_replay) =
+                        erasure_replay.filter(|_| finding.outcome == Outcome::LeftOut)
+                        && let Some(repair) = finding.repair(now)
+                    {
+                        erasure_replay
+                            .reapply_protection(state, &finding.realm, &finding.account, repair)
+                            .await?;
+                        reached!("restore.ban-repeated");
+                        finding.outcome = Outcome::Repeated;
+                    }
+                    *changes
+                        .counts
+                        .entry((finding.outcome, finding.change))
+                        .or_default() += 1;
+                    surroundings.found(&finding)?;
+                }
+            }
+            changes.unknown.extend((sealed > 0).then(|| {
+                let accounts = counted(sealed, "account", "accounts");
+                format!(
+                    "the credentials of {accounts} cannot be compared: {}",
+                    history.key_problem()
+                )
+            }));
+        }
+        Ok(())
+    }
+}

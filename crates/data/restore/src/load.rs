@@ -1,0 +1,277 @@
+//! Loads a backup, and replays the archived log up to a point in time.
+//!
+//! A restore into the directory of an interrupted one continues it, and reads only the files that
+//! are still needed.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_backup::{
+    BackupError, Chosen, Continuation, Keys, LogArchive, LogFile, Manifest, Place, Reader, ShardCopy, ahead,
+    digest_text, time_text,
+};
+use holdfast_consensus::{Moment, Needed, Replay, Replayed, Restoration, Restored};
+use holdfast_markers::reached;
+use holdfast_storage::engine::Engine;
+use holdfast_types::{Millis, ShardId};
+
+/// Number of log files that are read at the same time.
+const READS: usize = 4;
+/// The log clock may be this far ahead of the time in the name of a log file.
+const SLACK_MS: u64 = 1_000;
+
+/// A step of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// An earlier attempt has loaded this many bytes of the backup's files.
+    Found(u64),
+    /// This many more bytes of the backup's files are loaded.
+    Loaded(u64),
+    /// The archived log is applied up to the entry `index`. It ends with the entry `last`.
+    Applied {
+        /// The last entry that was read.
+        index: u64,
+        /// The last entry of the archive.
+        last: u64,
+    },
+}
+
+/// Restores a backup into an engine that is empty or has an interrupted restore, and compares the
+/// result with the manifest. With `until`, it then replays the archived log up to that point,
+/// which must not be before the backup. `progress` is told of each step.
+///
+/// No node can start with the result until a cluster is bootstrapped from it, see
+/// [`Restored::found`](holdfast_consensus::Restored::found).
+///
+/// # Errors
+/// If a file cannot be read, or the archived log has a gap or ends before the point in time.
+pub async fn restore(
+    place: &Place,
+    manifest: &Manifest,
+    until: Option<Moment>,
+    keys: &Keys,
+    engine: Arc<dyn Engine>,
+    mut progress: impl FnMut(RestoreStep),
+) -> Result<Replayed, BackupError> {
+    let shard = manifest.shard()?;
+    let position = shard.position();
+    let archive = LogArchive::new(place, &manifest.cluster_id);
+    let log = match until {
+        Some(until) => {
+            let log = Continuation::after(position.index, &archive.files().await?);
+            require_reachable(place, &log, until, manifest, shard)?;
+            Some((until, log))
+        }
+        None => None,
+    };
+    let mut restored = load(place, manifest, keys, engine.clone(), &mut progress).await?;
+    if has_passed(&restored, until.unwrap_or(Moment::Index(position.index))) {
+        restored.forget().await?;
+        restored = load(place, manifest, keys, engine, &mut progress).await?;
+    }
+    let Some((until, log)) = log else {
+        return Ok(Replayed {
+            restored,
+            position,
+            is_complete: true,
+            is_proven: true,
+        });
+    };
+    // The file with the last applied entry is read again, because its digest may prove the state.
+    let applied = restored.replayed().unwrap_or(position).index;
+    if applied > position.index {
+        reached!("restore.replay-resumed");
+    }
+    let last = log.files.last().map_or(applied, |file| file.last);
+    let mut replay = Replay::begin(restored, position, until)?;
+    let files = log.files.into_iter().filter(|file| file.last >= applied);
+    let reads = files.map(|file| {
+        let (archive, keys) = (archive.clone(), keys.clone());
+        ahead(async move { Ok::<_, BackupError>((file.last, archive.read(file, &keys).await?)) })
+    });
+    let mut contents = stream::iter(reads).buffered(READS).boxed();
+    while !replay.is_done() {
+        let Some((index, content)) = contents.try_next().await? else {
+            break;
+        };
+        replay
+            .add(content.previous_term, content.entries, content.state_digest)
+            .await?;
+        progress(RestoreStep::Applied { index, last });
+    }
+    let replayed = replay.finish();
+    match log.gap {
+        _ if replayed.is_complete => Ok(replayed),
+        Some(gap) => Err(log_gap(gap, manifest)),
+        None => Err(BackupError::LogEnds {
+            location: place.shown().to_owned(),
+            index: replayed.position.index,
+            time: time_text(replayed.restored.state().stamp.millis()),
+        }),
+    }
+}
+
+/// How far the archived log reaches towards a point in time, judged by the names of its files.
+pub(crate) struct ArchiveReach {
+    /// The restored state will have no entry after this one.
+    pub(crate) index: u64,
+    /// The restored state will not be newer than this time.
+    pub(crate) time: Millis,
+    /// Whether the cluster has an archived log.
+    pub(crate) has_log: bool,
+    /// The error to expect, if the point in time is so near the end of the log that it is probably
+    /// not reached.
+    pub(crate) doubt: Option<BackupError>,
+}
+
+impl ArchiveReach {
+    /// Fails if the point in time cannot be reached, or the keys do not fit the first or the last
+    /// file.
+    pub(crate) async fn of(chosen: &Chosen, keys: &Keys) -> Result<Self, BackupError> {
+        let Chosen {
+            place,
+            manifest,
+            until,
+        } = chosen;
+        Reader::new(place, manifest, keys)?;
+        let (shard, archive) = (manifest.shard()?, LogArchive::new(place, &manifest.cluster_id));
+        let mut reach = ArchiveReach {
+            index: shard.log_index,
+            time: shard.time().unwrap_or_default(),
+            has_log: false,
+            doubt: None,
+        };
+        let Some(until) = *until else { return Ok(reach) };
+        let files = archive.files().await?;
+        reach.has_log = !files.is_empty();
+        let log = Continuation::after(shard.log_index, &files);
+        require_reachable(place, &log, until, manifest, shard)?;
+        if let Moment::Time(time) = until {
+            reach.doubt = require_reachable(
+                place,
+                &log,
+                Moment::Time(time.plus(SLACK_MS + 1)),
+                manifest,
+                shard,
+            )
+            .err();
+        }
+        let has_moment = |file: &&LogFile| match until {
+            Moment::Index(index) => file.last >= index,
+            Moment::Time(time) => file.time > time,
+            Moment::Newest => false,
+        };
+        let last = log.files.iter().find(has_moment).or(log.files.last());
+        if let Some(last) = last.filter(|_| until != Moment::Index(shard.log_index)) {
+            (reach.index, reach.time) = (last.last, last.time);
+            archive.require_key(&log.files[0], keys).await?;
+            archive.require_key(last, keys).await?;
+        }
+        Ok(reach)
+    }
+}
+
+/// Prepares the engine, and keeps the rows of an interrupted restore. Fails if the engine belongs
+/// to a node, or its disk is too small.
+pub(crate) async fn begin(manifest: &Manifest, engine: Arc<dyn Engine>) -> Result<Restoration, BackupError> {
+    let shard = manifest.shard()?;
+    let source = format!(
+        "{}/{}/{}",
+        manifest.cluster_id,
+        shard.authenticated(),
+        shard.rows_digest
+    );
+    // Release 0.2.0 did not compress its backups, but RocksDB compresses its tables.
+    let disk_bytes = shard.disk_bytes.unwrap_or(manifest.bytes() / 4);
+    Ok(Restoration::begin(engine, ShardId(shard.shard), &source, disk_bytes).await?)
+}
+
+/// Whether an earlier attempt has applied entries after this point in time.
+fn has_passed(restored: &Restored, moment: Moment) -> bool {
+    restored.replayed().is_some_and(|last| match moment {
+        Moment::Index(index) => last.index > index,
+        Moment::Time(time) => restored.state().stamp.millis() > time,
+        Moment::Newest => false,
+    })
+}
+
+/// Loads the rows of a backup, and compares them with its manifest.
+async fn load(
+    place: &Place,
+    manifest: &Manifest,
+    keys: &Keys,
+    engine: Arc<dyn Engine>,
+    progress: &mut impl FnMut(RestoreStep),
+) -> Result<Restored, BackupError> {
+    let shard = manifest.shard()?;
+    let damaged = |what: &str| BackupError::Damaged {
+        name: manifest.name.clone(),
+        what: what.to_owned(),
+    };
+    let expected = shard
+        .summary()
+        .ok_or_else(|| damaged("its manifest has no digest of the rows"))?;
+    let reader = Reader::new(place, manifest, keys)?;
+    let mut restoration = begin(manifest, engine).await?;
+    let first = match restoration.needed() {
+        Needed::All => 0,
+        Needed::After(row) => reader.file_with(&row).await?,
+        Needed::Nothing => shard.files.len(),
+    };
+    if first > 0 {
+        reached!("restore.files-skipped");
+        progress(RestoreStep::Found(
+            shard.files[..first].iter().map(|file| file.bytes).sum(),
+        ));
+    }
+    let mut chunks = reader.chunks(first);
+    while let Some((chunk, stored_bytes)) = chunks.try_next().await? {
+        restoration.add(chunk).await?;
+        progress(RestoreStep::Loaded(stored_bytes));
+    }
+    let restored = restoration.finish(&expected).await?;
+    let is_of_backup = restored.replayed().is_none_or(|last| last == shard.position());
+    if is_of_backup && digest_text(restored.state().digest) != shard.state_digest {
+        return Err(damaged("its state has another digest than the manifest says"));
+    }
+    Ok(restored)
+}
+
+/// Fails if the archive certainly ends before the point in time, so that the backup is not loaded
+/// in vain.
+fn require_reachable(
+    place: &Place,
+    log: &Continuation,
+    until: Moment,
+    manifest: &Manifest,
+    shard: &ShardCopy,
+) -> Result<(), BackupError> {
+    let last = log.files.last();
+    let last_index = last.map_or(shard.log_index, |last| last.last);
+    let is_reached = match until {
+        Moment::Index(index) => index <= last_index,
+        // The exact times are in the entries, which have not been read yet.
+        Moment::Time(time) => last
+            .map(|last| last.time)
+            .or(shard.time())
+            .is_none_or(|end| time <= end.plus(SLACK_MS)),
+        Moment::Newest => log.gap.is_none(),
+    };
+    match log.gap {
+        _ if is_reached => Ok(()),
+        Some(gap) => Err(log_gap(gap, manifest)),
+        None => Err(BackupError::LogEnds {
+            location: place.shown().to_owned(),
+            index: last_index,
+            time: last.map_or_else(|| shard.log_time.clone(), |last| time_text(last.time)),
+        }),
+    }
+}
+
+fn log_gap((first, last): (u64, u64), manifest: &Manifest) -> BackupError {
+    BackupError::LogGap {
+        name: manifest.name.clone(),
+        first,
+        last,
+    }
+}

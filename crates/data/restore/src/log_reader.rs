@@ -1,0 +1,321 @@
+//! Reads the archived log of one cluster, and yields the rows that each entry wrote.
+//!
+//! An entry may have had no effect. So each entry goes through the state machine, and the digests
+//! in the archive verify the result. That needs the preceding state, which is unknown after a gap
+//! and in the log of a successor. There the reader is *inexact*: it assumes that every entry took
+//! effect, as nearly all do.
+
+use bytes::Bytes;
+use holdfast_backup::{BackupError, Descent, Kin, LogArchive, LogContent, LogFile};
+use holdfast_consensus::{LogPosition, Moment, archived_command};
+use holdfast_machine::{ApplyError, Body, Command, SequencedRow, State, Tables, apply};
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{Family, Millis};
+
+use crate::support::SHARD;
+
+/// Receives the rows that the entries wrote.
+pub(crate) trait Sink {
+    /// The last version of a row of the meta family.
+    fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// Takes the rows that the entry at `index` has written.
+    async fn add(&mut self, index: u64, rows: Vec<SequencedRow>) -> Result<(), BackupError>;
+}
+
+pub(crate) struct LogReader<'k> {
+    kin: &'k Kin,
+    cluster_id: String,
+    /// The files with unread entries in order, each with the index of its backup location.
+    files: Vec<(LogFile, usize)>,
+    state: State,
+    /// Whether `state` is exactly the cluster's state after `last`.
+    is_exact: bool,
+    /// The last entry that was read.
+    last: LogPosition,
+    /// Whether no entry was read yet, and `last` is only the position that the cluster was restored
+    /// from.
+    is_before_start: bool,
+    /// The log clock after `last`.
+    time: Millis,
+    /// Whether the archive reaches as far as `last`.
+    pub(crate) is_archived: bool,
+    /// When this cluster's history diverged from that of the restored state.
+    pub(crate) fork: Millis,
+    /// Why entries are missing.
+    pub(crate) problems: Vec<String>,
+}
+
+impl<'k> LogReader<'k> {
+    /// Reads the entries that follow this state.
+    pub(crate) fn after(kin: &'k Kin, state: State, last: LogPosition) -> Self {
+        LogReader {
+            kin,
+            cluster_id: kin.lineage.cluster_id.clone(),
+            files: Vec::new(),
+            time: state.stamp.millis(),
+            fork: state.stamp.millis(),
+            state,
+            is_exact: true,
+            last,
+            is_before_start: false,
+            is_archived: false,
+            problems: Vec::new(),
+        }
+    }
+
+    /// Marks the state as inexact: it may lack the last entries up to `last`.
+    pub(crate) fn inexact(self) -> Self {
+        LogReader {
+            is_exact: false,
+            ..self
+        }
+    }
+
+    /// Reads the whole log of a successor, that is, a cluster that has replaced the restored one.
+    pub(crate) fn of_successor(kin: &'k Kin, descent: &Descent, fork: Millis) -> Self {
+        let start = LogPosition {
+            term: descent.log_term,
+            index: 0,
+        };
+        LogReader {
+            cluster_id: descent.cluster_id.clone(),
+            is_before_start: true,
+            fork,
+            ..LogReader::after(kin, State::new(SHARD), start).inexact()
+        }
+    }
+
+    /// Reads the entries after `index` of another cluster that has served the same accounts.
+    pub(crate) fn of_relative(kin: &'k Kin, cluster_id: String, index: u64, fork: Millis) -> Self {
+        // The term of that entry is not known.
+        let last = LogPosition {
+            term: u64::MAX,
+            index,
+        };
+        LogReader {
+            cluster_id,
+            is_before_start: true,
+            fork,
+            ..LogReader::after(kin, State::new(SHARD), last).inexact()
+        }
+    }
+
+    pub(crate) fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    pub(crate) fn last_index(&self) -> u64 {
+        self.last.index
+    }
+
+    /// The log clock after the entries so far.
+    pub(crate) fn time(&self) -> Millis {
+        self.time
+    }
+
+    /// The state after the entries so far, and the last of them.
+    pub(crate) fn end(self) -> (State, LogPosition) {
+        (self.state, self.last)
+    }
+
+    /// Lists the files that were not read yet. Returns whether there are any.
+    pub(crate) async fn find(&mut self) -> Result<bool, BackupError> {
+        self.files.clear();
+        for (number, place) in self.kin.places.iter().enumerate() {
+            let files = LogArchive::new(place, &self.cluster_id).files().await;
+            for file in self.skip_if_unreadable(files)?.unwrap_or_default() {
+                self.is_archived |= file.last >= self.last.index || self.lacks(&file);
+                if self.lacks(&file) {
+                    self.files.push((file, number));
+                }
+            }
+        }
+        self.files.sort();
+        Ok(!self.files.is_empty())
+    }
+
+    fn lacks(&self, file: &LogFile) -> bool {
+        follows(file.last, file.last_term, self.last)
+    }
+
+    fn note_problem(&mut self, why: String) {
+        self.is_exact = false;
+        // The files after a fence are read in a second round.
+        if !self.problems.contains(&why) {
+            self.problems.push(why);
+        }
+    }
+
+    /// Skips a file that is permanently unreadable, because the restore may be the remedy for that
+    /// damage. An outage fails the restore, because a retry will read the file.
+    fn skip_if_unreadable<T>(&mut self, read: Result<T, BackupError>) -> Result<Option<T>, BackupError> {
+        match read {
+            Ok(found) => Ok(Some(found)),
+            Err(error) if error.is_outage() => Err(error),
+            Err(error) => {
+                self.note_problem(error.to_string());
+                Ok(None)
+            }
+        }
+    }
+
+    /// Gives the sink the rows of each entry in the listed files, up to a point in time.
+    pub(crate) async fn read_into(&mut self, sink: &mut impl Sink, until: Moment) -> Result<(), BackupError> {
+        for (file, place) in std::mem::take(&mut self.files) {
+            // Files may overlap.
+            if !self.lacks(&file) {
+                continue;
+            }
+            let archive = LogArchive::new(&self.kin.places[place], &self.cluster_id);
+            if let Some(content) = self.skip_if_unreadable(archive.read(file, &self.kin.keys).await)?
+                && !self.add(content, sink, until).await?
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the entries of one file. Returns `false` at the first entry after `until`.
+    async fn add(
+        &mut self,
+        content: LogContent,
+        sink: &mut impl Sink,
+        until: Moment,
+    ) -> Result<bool, BackupError> {
+        let mut previous_term = content.previous_term;
+        for entry in &content.entries {
+            let Some((position, command)) =
+                self.skip_if_unreadable(archived_command(entry).map_err(Into::into))?
+            else {
+                return Ok(true);
+            };
+            let term = std::mem::replace(&mut previous_term, position.term);
+            if !follows(position.index, position.term, self.last) {
+                continue;
+            }
+            let is_later = match until {
+                Moment::Newest => false,
+                Moment::Index(index) => position.index > index,
+                Moment::Time(time) => command
+                    .as_ref()
+                    .is_some_and(|one| self.state.clock_after(one).millis() > time),
+            };
+            if is_later {
+                return Ok(false);
+            }
+            self.step_to(position, term);
+            if let Some(command) = command {
+                let rows = self.rows_of(command, sink)?;
+                sink.add(position.index, rows).await?;
+            }
+        }
+        if self.is_exact
+            && content
+                .state_digest
+                .is_some_and(|digest| digest != self.state.digest)
+        {
+            let index = self.last.index;
+            self.note_problem(format!("after entry {index}, the archived log has another state"));
+        }
+        Ok(true)
+    }
+
+    /// Advances to an entry, and records a gap or a diverging history. `term` is that of the
+    /// preceding entry, according to the archive.
+    fn step_to(&mut self, position: LogPosition, term: u64) {
+        let (next, index) = (self.last.index + 1, position.index);
+        if std::mem::take(&mut self.is_before_start) {
+            // A new cluster's first entry has a new term.
+            if term > self.last.term || (next > 1 && index > next) {
+                self.note_problem(format!("the archived log lacks the entries before {index}"));
+            }
+        } else if index > next {
+            self.note_problem(format!(
+                "the archived log lacks the entries {next} to {}",
+                index - 1
+            ));
+        } else if index < next || term != self.last.term {
+            self.note_problem(format!("at entry {index}, the archived log has another history"));
+        }
+        self.last = position;
+    }
+
+    /// Applies the command of the entry `last`, and returns the rows that it wrote.
+    fn rows_of(&mut self, mut command: Command, sink: &impl Sink) -> Result<Vec<SequencedRow>, BackupError> {
+        match &mut command.body {
+            Body::Sequenced(sequenced) => {
+                // Test builds add guards, whose rows the sink lacks.
+                sequenced.evaluated.clear();
+                if !self.is_exact {
+                    self.state.digest = sequenced.base;
+                }
+            }
+            Body::Mutate(mutation) if !self.is_exact => mutation.guards.clear(),
+            _ => {}
+        }
+        if !self.is_exact {
+            self.state.epoch = command.epoch;
+        }
+        let (index, rows) = (self.last.index, Vec::new());
+        let mut tables = Written { sink, rows };
+        let applied = apply(&mut self.state, &mut tables, index, &command);
+        self.time = if self.is_exact {
+            self.state.stamp.millis()
+        } else {
+            command.wall
+        };
+        match applied {
+            Ok(_) => return Ok(tables.rows),
+            Err(ApplyError::Tables(GuardReadError::Engine(error))) => return Err(error.into()),
+            Err(error) => self.note_problem(format!(
+                "entry {index} of the archived log is not understood: {error}"
+            )),
+        }
+        Ok(Vec::new())
+    }
+}
+
+/// Whether a state that ends at `last` lacks an entry. A survivor's log may end with entries that
+/// a later leader has replaced.
+fn follows(index: u64, term: u64, last: LogPosition) -> bool {
+    index > last.index || term > last.term
+}
+
+/// Why the row of a guard cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum GuardReadError {
+    #[error("it has the form of release 0.1.0")]
+    NotKept,
+    #[error(transparent)]
+    Engine(EngineError),
+}
+
+/// Collects the rows that the state machine writes for one entry.
+struct Written<'s, S> {
+    sink: &'s S,
+    rows: Vec<SequencedRow>,
+}
+
+impl<S: Sink> Tables for Written<'_, S> {
+    type Error = GuardReadError;
+
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, GuardReadError> {
+        match family {
+            Family::Meta => self.sink.meta(key).map_err(GuardReadError::Engine),
+            _ => Err(GuardReadError::NotKept),
+        }
+    }
+
+    fn put(&mut self, family: Family, key: Bytes, value: Bytes) {
+        self.rows.push((family, key, Some(value)));
+    }
+
+    fn delete(&mut self, family: Family, key: Bytes) {
+        self.rows.push((family, key, None));
+    }
+
+    /// Only old requests and old events are deleted in ranges.
+    fn delete_range(&mut self, _: Family, _: Bytes, _: Bytes) {}
+}

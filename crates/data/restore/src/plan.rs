@@ -1,0 +1,128 @@
+//! The plan of a restore: a line for each later change, with its author. The operator marks the
+//! lines of a mistake, or names its actor.
+//!
+//! The plan is made before the copy, so it knows the changes, but not the restored accounts. A line
+//! may therefore turn out to have no effect. Of the lines with one topic, the last that is not
+//! spared counts.
+
+mod lines;
+
+use std::io::Write;
+
+use holdfast_backup::{BackupError, Obstacle};
+use holdfast_types::Millis;
+
+use crate::options::{Purpose, Surroundings};
+use crate::preflight::Asked;
+use crate::report::Changes;
+use crate::sparing::{ALWAYS, ERASED, Line, NAME, REPEAT, SPARE, UNDELETED, topic, wrong_line};
+use crate::support::local;
+
+impl Asked<'_> {
+    /// Writes the plan. Returns the number of its lines, and how complete it is.
+    ///
+    /// # Errors
+    /// If a backup location cannot be read, or `out` cannot be written.
+    pub async fn write_plan(
+        &self,
+        out: &mut dyn Write,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<(u64, Changes), BackupError> {
+        let (sparing, mut count) = (&self.order.sparing, 0);
+        let now = surroundings.now();
+        let replaces = self.order.purpose == Some(Purpose::Replace);
+        writeln!(
+            out,
+            "# What happened after the restored moment in cluster {} and its replacements.\n\
+             # To take a mistake back, change the first word of its lines to `{SPARE}`, and restore with --with-plan FILE.\n\
+             # Of the lines about one thing, the last that is not spared counts.\n\
+             # `{ALWAYS}` cannot be spared. `{NAME}` is repeated only with --replace. Deleting a line spares nothing.",
+            self.origin.cluster_id()
+        )
+        .map_err(local)?;
+        let write = |line: Line| {
+            let verb = match topic(&line.what).as_deref() {
+                None => ALWAYS,
+                Some(topic)
+                    if sparing.covers(&line)
+                        || (topic == ERASED && self.order.spared.contains(&line.name)) =>
+                {
+                    SPARE
+                }
+                Some(topic) if [ERASED, UNDELETED].contains(&topic) || replaces => REPEAT,
+                Some(_) => NAME,
+            };
+            count += 1;
+            writeln!(out, "{verb} {line}").map_err(local)
+        };
+        let coverage = Box::pin(self.each_line(surroundings, now, write)).await?;
+        for why in coverage.unknown.iter().chain([&coverage.end()]) {
+            writeln!(out, "# {}", why.replace('\n', " ")).map_err(local)?;
+        }
+        out.flush().map_err(local)?;
+        Ok((count, coverage))
+    }
+
+    /// Computes the plan again, and checks that it contains every line and actor that the operator
+    /// has marked.
+    pub(crate) async fn check_sparing(&self, surroundings: &mut dyn Surroundings) -> Result<(), BackupError> {
+        let sparing = &self.order.sparing;
+        if sparing.is_empty() {
+            return Ok(());
+        }
+        let (mut unknown, mut unseen) = (sparing.lines.clone(), sparing.actors.clone());
+        // The operator must name these actors again, even if their changes precede the restored
+        // point in time.
+        for later in self.later_generations() {
+            unseen.retain(|actor| !later.spared_actors.contains(actor));
+        }
+        let (mut shared, mut nameless) = (0_u64, 0_u64);
+        let find = |line: Line| {
+            let Some(mark) = line.mark() else { return Ok(()) };
+            unknown.remove(&mark);
+            let mut has_actor = false;
+            for author in line
+                .authors
+                .iter()
+                .filter(|one| sparing.actors.contains(&one.actor))
+            {
+                unseen.remove(&author.actor);
+                has_actor = true;
+            }
+            if !sparing.covers(&line) {
+                shared += u64::from(has_actor);
+                nameless += u64::from(line.authors.is_empty() && !sparing.actors.is_empty());
+            }
+            Ok(())
+        };
+        // A restriction may have ended since the plan was made.
+        Box::pin(self.each_line(surroundings, Millis(0), find)).await?;
+        if let Some(((name, ..), number)) = unknown.iter().min_by_key(|(_, number)| **number) {
+            return Err(wrong_line(
+                *number,
+                &format!("{name} has no such change at that time after the restored moment"),
+            ));
+        }
+        if let Some(actor) = unseen.first() {
+            return Err(Obstacle::Input.because(
+                format!("--spare-by-actor: {actor:?} has made no change that this restore would repeat"),
+                "--plan FILE shows the actors",
+            ));
+        }
+        for (count, what) in [
+            (
+                shared,
+                "of that actor's lines are not spared, because others have changed the same thing at the same time",
+            ),
+            (
+                nameless,
+                "of the lines name no actor, as those of realms do, and are not spared",
+            ),
+        ] {
+            if count > 0 {
+                surroundings.note(format!("warning: {count} {what}; --plan FILE shows them"));
+            }
+        }
+        Ok(())
+    }
+}

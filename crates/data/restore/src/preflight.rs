@@ -1,0 +1,432 @@
+//! The checks of a restore that are possible before the copy, which can take hours.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_backup::{
+    BackupError, Descent, Generations, Kin, Known, Later, Life, LogArchive, Obstacle, Place, shell_word,
+    time_text,
+};
+use holdfast_consensus::LogPosition;
+use holdfast_storage::engine::View;
+use holdfast_storage::schema::ledger::{self, Stages};
+use holdfast_types::Millis;
+use serde_json::{Value, json};
+
+use crate::load::ArchiveReach;
+use crate::metadata::Metadata;
+use crate::newest_state::{require_no_later_activity, require_no_successor};
+use crate::options::{Order, Origin, Purpose, Surroundings};
+use crate::root_key::Secrets;
+
+/// A restore that has passed the read-only checks.
+pub struct Asked<'o> {
+    pub(crate) order: &'o Order,
+    pub(crate) origin: Origin,
+    pub(crate) generations: Generations,
+    pub(crate) kin: Kin,
+    /// The meta family of the backup or the survivor.
+    pub(crate) metadata: Metadata,
+    /// The new cluster's backup location, if the restore has a purpose to record there.
+    pub(crate) new_place: Option<Place>,
+    /// The clusters to replace, each with the location in which its nodes check for a fence.
+    pub(crate) replaces: BTreeMap<String, Option<Place>>,
+    /// The clusters that the new one is a copy of.
+    pub(crate) copy_of: Vec<String>,
+    /// The operator's decisions, for the audit log.
+    pub(crate) decisions: Vec<Value>,
+}
+
+impl<'o> Asked<'o> {
+    /// Runs all checks that do not need the restored state. It writes nothing.
+    ///
+    /// # Errors
+    /// If a check fails, or a backup location is unreachable.
+    pub async fn ask(
+        order: &'o Order,
+        origin: Origin,
+        mut generations: Generations,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<Self, BackupError> {
+        let kin = generations.kin(origin.cluster_id(), &order.relatives).await?;
+        let mut reach = match &origin {
+            Origin::Backup(chosen) => Some(ArchiveReach::of(chosen, &kin.keys).await?),
+            Origin::Survivor { .. } => None,
+        };
+        if let (Origin::Backup(chosen), Some(reach)) = (&origin, &mut reach) {
+            require_no_successor(&kin, chosen, reach)?;
+            // A refusal after the copy would leave a claim behind.
+            if let Some(error) = reach.doubt.take().filter(|_| order.purpose.is_some()) {
+                return Err(error);
+            }
+        }
+        let metadata = Metadata::of(&origin, &kin.keys).await?;
+        let latest = reach.as_ref().map_or(metadata.time(), |reach| reach.time);
+        let mut asked = Asked {
+            order,
+            origin,
+            generations,
+            kin,
+            metadata,
+            new_place: None,
+            replaces: BTreeMap::new(),
+            copy_of: Vec::new(),
+            decisions: Vec::new(),
+        };
+        let later = asked
+            .ledgers(Known::EarlierMeta(latest), &asked.metadata.meta)
+            .await?;
+        if let Some(purpose) = order.purpose {
+            Box::pin(asked.check_purpose(purpose, &later)).await?;
+        }
+        if let (Origin::Backup(chosen), Some(reach)) = (&asked.origin, &reach) {
+            match require_no_later_activity(&asked.kin, chosen, reach).await {
+                // Scripts for earlier releases pass neither `--replace` nor `--copy`, and must keep
+                // working.
+                Err(BackupError::Refused(one)) if order.purpose.is_none() => {
+                    surroundings.note(format!("warning: {}", one.why))
+                }
+                other => other?,
+            }
+        }
+        if let Some(warning) = asked.warn_if_location_is_ahead().await? {
+            surroundings.note(warning);
+        }
+        asked.require_same_attempt()?;
+        Box::pin(asked.try_root_key(&later)).await?;
+        Ok(asked)
+    }
+
+    /// Warns of each old cluster that did not shut down cleanly. The report says so too, but only
+    /// after a copy that may take hours.
+    pub(crate) async fn warn_of_unclean_shutdowns(
+        &self,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<(), BackupError> {
+        for id in self
+            .replaces
+            .keys()
+            .filter(|_| matches!(self.origin, Origin::Backup(_)))
+        {
+            if let Some(life) = Life::find(&self.kin.places, id).await?
+                && life.stop().is_none()
+            {
+                surroundings.note(format!(
+                    "cluster {id} has not stopped in order, so its place may lack its last changes; if it no longer \
+                     runs, first run `holdfast backup archive {} DATA_DIR` for each directory that is left",
+                    shell_word(life.place().shown())
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn later_generations(&self) -> impl Iterator<Item = &Descent> {
+        self.kin
+            .successors
+            .iter()
+            .filter_map(|id| self.generations.descent(id))
+    }
+
+    /// Reads the ledgers. Fails if erasures may be missing, unless the operator has accepted that.
+    pub(crate) async fn ledgers(&self, known: Known, view: &dyn View) -> Result<Later, BackupError> {
+        let (mut later, order) = (Box::pin(self.kin.ledgers(known, view)).await?, self.order);
+        if let Some(gap) = self
+            .kin
+            .gaps
+            .first()
+            .filter(|_| !order.accepts_gaps && !order.without_fence)
+        {
+            let option = match order.purpose {
+                Some(Purpose::Replace) => "--no-fence",
+                _ => "--accept-missing-erasures",
+            };
+            return Err(Obstacle::State.because(
+                format!("erased and banned people might come back: {gap}"),
+                format!(
+                    "--ledger PLACE names a place that has moved, and --key-file FILE another key; if it is lost for \
+                     good, add {option} --reason TEXT"
+                ),
+            ));
+        }
+        if let Some(doubt) = later.doubt(order.accepts_gaps) {
+            return Err(doubt.into());
+        }
+        later.gaps.extend(self.kin.gaps.iter().cloned());
+        Ok(later)
+    }
+
+    /// Whether the data keys must be open: the restore changes accounts, or its cluster is meant to
+    /// serve at once.
+    pub(crate) fn needs_secrets(&self, later: &Later) -> bool {
+        let order = self.order;
+        order.purpose.is_some() || later.has_changes() || order.pause_ms > 0 || !order.spared.is_empty()
+    }
+
+    async fn try_root_key(&self, later: &Later) -> Result<(), BackupError> {
+        let (order, is_needed) = (self.order, self.needs_secrets(later));
+        match Secrets::of(&self.metadata.meta, order, is_needed).await {
+            // A survivor's unapplied entries may change the keys, and the full check follows within
+            // seconds.
+            _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
+            // The keys may have changed between the backup and the point in time.
+            Err(_) if order.root.keys.is_some() => {
+                let then = self.metadata.at_target(&self.origin, &self.kin).await?;
+                Secrets::of(&then.meta, order, is_needed).await.map(drop)
+            }
+            tried => tried.map(drop),
+        }
+    }
+
+    async fn check_purpose(&mut self, purpose: Purpose, later: &Later) -> Result<(), BackupError> {
+        let (stages, own) = (
+            ledger::stages(&self.metadata.meta)?.value,
+            self.origin.cluster_id().to_owned(),
+        );
+        let answers = self.kin.lineage.answers(&stages);
+        let is_open = |id: &&String| {
+            let is_told = self.kin.joined.contains(*id) || self.generations.mentions(id);
+            !is_told && !answers.contains_key(*id) && !stages.ancestors.contains(id)
+        };
+        if let Some(other) = later.related.iter().find(is_open) {
+            let last = Life::find(&self.kin.places, other)
+                .await?
+                .map(|life| time_text(life.log_clock()));
+            return Err(Obstacle::State.because(
+                format!(
+                    "cluster {other} is related to this one by a restore that did not say what it was for. It has run \
+                     until {}",
+                    last.as_deref().unwrap_or("an unknown time")
+                ),
+                format!("add --erasures-of {other} if it has served people, or --not-erasures-of {other} if it was a test; no later restore asks again"),
+            ));
+        }
+        let mut originals = BTreeSet::from_iter(stages.copy_of.clone());
+        originals.extend(self.generations.originals(&own).unwrap_or_default());
+        match purpose {
+            Purpose::Copy => {
+                originals.extend(stages.ancestors.iter().chain(&self.kin.joined).cloned());
+                self.decisions.push(json!({ "copy": own }));
+            }
+            Purpose::Replace => Box::pin(self.find_replaced(&stages, &originals, &answers, later)).await?,
+        }
+        self.copy_of = originals.into_iter().collect();
+        if let Some(name) = &self.order.new_place {
+            let place = Place::open(name).map_err(|error| {
+                Obstacle::Input.because(
+                    format!("the place in the configuration cannot be used: {error}"),
+                    "create it, or correct the configuration",
+                )
+            })?;
+            let place = self.new_place.insert(place.like(self.kin.places.first()));
+            place.refuse_copy_of(&self.copy_of).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds the clusters to fence: the newest generation of each lineage whose erasures count.
+    /// That includes an ancestor without a successor, so that no later restore takes it for the
+    /// newest.
+    async fn find_replaced(
+        &mut self,
+        stages: &Stages,
+        originals: &BTreeSet<String>,
+        answers: &BTreeMap<String, bool>,
+        later: &Later,
+    ) -> Result<(), BackupError> {
+        for head in &self.kin.heads {
+            let home = self.generations.home(head).await?;
+            // A cluster that never had a backup location does not check for a fence.
+            if home.is_some() || stages.is_kept || head != self.origin.cluster_id() {
+                self.replaces.insert(head.clone(), home);
+            }
+        }
+        // A restore without a purpose may have taken over from one of these.
+        let is_replacement =
+            |id: &&String| self.generations.descent(id).is_some() && self.generations.originals(id).is_none();
+        let replacements = later.related.iter().filter(is_replacement);
+        for old in stages
+            .ancestors
+            .iter()
+            .chain(replacements)
+            .filter(|_| originals.is_empty())
+        {
+            if self.generations.has_no_successor(old)
+                && answers.get(old) != Some(&false)
+                && let Some(home) = self.generations.home(old).await?
+            {
+                self.replaces.insert(old.clone(), Some(home));
+            }
+        }
+        if let Some(other) = self
+            .order
+            .running
+            .iter()
+            .find(|id| !self.replaces.contains_key(*id))
+        {
+            let replaced = Vec::from_iter(self.replaces.keys().cloned()).join(" and ");
+            return Err(Obstacle::Input.because(
+                format!(
+                    "--fence: this restore does not replace cluster {other}, but {}",
+                    if replaced.is_empty() {
+                        "none with a place"
+                    } else {
+                        &replaced
+                    }
+                ),
+                "`holdfast backup list` shows the generations",
+            ));
+        }
+        self.require_newest_survivor()?;
+        let replaced = Vec::from_iter(self.replaces.keys());
+        self.decisions
+            .push(json!({ "replace": replaced, "fence": !self.order.without_fence }));
+        self.require_keys_of_logs().await
+    }
+
+    /// A warning if a survivor lacks writes that were certainly acknowledged.
+    async fn warn_if_location_is_ahead(&self) -> Result<Option<String>, BackupError> {
+        let Origin::Survivor {
+            cluster_id, survivor, ..
+        } = &self.origin
+        else {
+            return Ok(None);
+        };
+        for place in self
+            .kin
+            .places
+            .iter()
+            .filter(|_| self.order.purpose == Some(Purpose::Replace))
+        {
+            let (archive, own) = (LogArchive::new(place, cluster_id), survivor.last_log.index);
+            let warning = |what: &str, end: u64| {
+                format!(
+                    "warning: this node's log ends at entry {own}, but {what} goes on until entry {end}; \
+                     `holdfast backup restore {}` keeps those writes",
+                    place.shown()
+                )
+            };
+            if let Some(end) = archive.newest(None, own).await?.filter(|end| end.last > own) {
+                return Ok(Some(warning("the archived log", end.last)));
+            }
+            let backups = place.list().await?.into_iter().filter_map(|one| one.manifest);
+            let ends = backups
+                .filter(|one| one.cluster_id == *cluster_id)
+                .filter_map(|one| Some((one.shard().ok()?.position().index, one.name)));
+            if let Some((end, name)) = ends.max().filter(|(end, _)| *end > own) {
+                return Ok(Some(warning(&format!("the backup {name}"), end)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses a surviving node of a replaced cluster. Its directory looks like any other, so the
+    /// operator may have chosen it by mistake.
+    fn require_newest_survivor(&self) -> Result<(), BackupError> {
+        match (&self.origin, self.kin.successors.last()) {
+            (Origin::Survivor { cluster_id, .. }, Some(newest)) if !self.order.running.contains(newest) => {
+                Err(Obstacle::State.because(
+                    format!(
+                        "this node's state is not the newest: cluster {cluster_id} was replaced, and {newest} is the \
+                         newest generation"
+                    ),
+                    format!("recover or restore cluster {newest}; to use this node and lose the later writes, add --fence {newest}"),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the key of a later log is missing, because the restore would then lift that log's
+    /// bans.
+    async fn require_keys_of_logs(&self) -> Result<(), BackupError> {
+        let line = [&self.kin.lineage.cluster_id]
+            .into_iter()
+            .chain(&self.kin.successors);
+        for cluster_id in line.filter(|_| !self.order.accepts_gaps) {
+            for place in &self.kin.places {
+                let archive = LogArchive::new(place, cluster_id);
+                if let Some(newest) = archive.newest(None, self.metadata.position.index).await? {
+                    archive.require_key(&newest, &self.kin.keys).await.map_err(|error| match error {
+                        BackupError::Key(why) => Obstacle::Input.because(
+                            format!("the later bans of cluster {cluster_id} cannot be read: {why}"),
+                            "add that key with --key-file FILE; if it is lost, add --accept-missing-erasures --reason TEXT",
+                        ),
+                        other => other,
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the options contradict what an earlier attempt has recorded for this cluster ID.
+    fn require_same_attempt(&self) -> Result<(), BackupError> {
+        let (id, place) = (self.order.new_id(), self.new_place.as_ref().map(Place::location));
+        let Some(earlier) = self.generations.earlier_attempt(&id) else {
+            return Ok(());
+        };
+        // Later restores learn from the first attempt's record what was spared.
+        let sparing = &self.order.sparing;
+        let spares_more = sparing.has_lines() || !sparing.actors.is_subset(&earlier.spared_actors);
+        if spares_more && !earlier.has_spared_lines && !earlier.is_copy {
+            return Err(Obstacle::Input.because(
+                format!("cluster.id: {id} was already restored with fewer changes spared"),
+                "take a new id from `uuidgen`",
+            ));
+        }
+        let (purpose, word) = match earlier.is_copy {
+            true => (Purpose::Copy, "--copy"),
+            false => (Purpose::Replace, "--replace"),
+        };
+        if self.order.purpose == Some(purpose) && earlier.place == place {
+            return Ok(());
+        }
+        Err(Obstacle::Input.because(
+            format!(
+                "cluster.id: {id} was already restored with {word} and the place {}",
+                earlier.place.as_deref().unwrap_or("none")
+            ),
+            "keep both, or take a new id from `uuidgen`",
+        ))
+    }
+
+    /// The record of the new cluster's generation and origin. `None`: it has no purpose.
+    pub(crate) fn descent(
+        &self,
+        position: LogPosition,
+        log_time: Millis,
+        later: &Later,
+        now: Millis,
+    ) -> Option<Descent> {
+        let is_copy = self.order.purpose? == Purpose::Copy;
+        let replaced = self
+            .replaces
+            .keys()
+            .map(|id| self.generations.generation(id))
+            .max();
+        let tests = later.left_out.iter().map(|id| (id.clone(), false));
+        let location =
+            |(id, home): (&String, &Option<Place>)| (id.clone(), home.as_ref().map(Place::location));
+        let mut relatives = self.kin.lineage.stored.clone();
+        relatives.extend(self.order.relatives.clone().into_iter().chain(tests));
+        Some(Descent {
+            cluster_id: self.order.new_id(),
+            place: self.new_place.as_ref().map(Place::location),
+            is_copy,
+            generation: if is_copy { 1 } else { replaced.unwrap_or(1) + 1 },
+            time: now,
+            from: self.origin.cluster_id().to_owned(),
+            from_place: match &self.origin {
+                Origin::Backup(chosen) => Some(chosen.place.location()),
+                Origin::Survivor { .. } => None,
+            },
+            log_index: position.index,
+            log_term: position.term,
+            log_time,
+            replaces: self.replaces.iter().map(location).collect(),
+            spared_actors: self.order.sparing.actors.clone(),
+            has_spared_lines: self.order.sparing.has_lines(),
+            relatives,
+        })
+    }
+}

@@ -1,0 +1,39 @@
+//! Completes the old cluster's ledger and log archive from the restored state. A later
+//! point-in-time recovery of the old cluster needs them, and the new cluster may use another backup
+//! location.
+
+use holdfast_backup::{BackupError, Ledger, LogArchive};
+use holdfast_machine::State;
+use holdfast_storage::engine::View;
+
+use crate::archive_directory::complete_log;
+use crate::options::{Origin, Surroundings};
+use crate::preflight::Asked;
+
+impl Asked<'_> {
+    /// `view` and `state` are those of the old cluster, before any change is re-applied.
+    pub(super) async fn complete_old_location(
+        &self,
+        view: &dyn View,
+        state: &State,
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<(), BackupError> {
+        let (id, keys) = (self.origin.cluster_id(), &self.kin.keys);
+        let Some(home) = self.generations.home(id).await? else {
+            return Ok(());
+        };
+        let ledger = Ledger::new(&home, id);
+        if let Err(error) = ledger.complete(view, state.stamp.millis(), keys).await {
+            surroundings.note(format!(
+                "warning: the ledger of cluster {id} lacks its last erasures, so restores of its earlier moments will \
+                 report a gap: {error}"
+            ));
+        }
+        // Only a surviving node has entries that the archive lacks. If they were not archived, a
+        // later restore would not even see a gap.
+        match &self.origin {
+            Origin::Survivor { .. } => complete_log(&LogArchive::new(&home, id), view, state, keys).await,
+            Origin::Backup(_) => Ok(()),
+        }
+    }
+}

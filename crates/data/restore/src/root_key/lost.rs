@@ -1,0 +1,111 @@
+//! Deletes the secrets of a restored state whose root key is lost. This runs before the later
+//! erasures are re-applied, because those read sealed rows.
+
+use std::error::Error;
+
+use holdfast_backup::{BackupError, Later};
+use holdfast_consensus::Amending;
+use holdfast_keys::{ReceiptKey, Wrapped};
+use holdfast_machine::{Body, Mutation};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::{audit, give_up, keys, realm};
+use holdfast_types::{
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPlace, AuditedCall, Erasure, Feature, Millis,
+};
+
+/// The keys that replace the lost ones.
+#[derive(Debug)]
+pub(super) struct NewKeys {
+    /// The receipt key of the new cluster.
+    pub(super) receipt_key: ReceiptKey,
+    /// The receipt key's seed and a data key, wrapped by the new root key.
+    pub(super) wrapped: Vec<Wrapped>,
+}
+
+/// With `new`, replaces the keys, records who has decided that, and deletes all secrets. Without
+/// it, only finishes what the old cluster had begun. Returns whether secrets were given up.
+///
+/// # Errors
+/// If the disk fails or a row is damaged. The state must then not be used.
+pub(super) async fn give_up_secrets(
+    state: &mut Amending,
+    new: Option<&NewKeys>,
+    actor: &Actor,
+    now: Millis,
+) -> Result<bool, BackupError> {
+    let given_up = async {
+        let then = state.state().stamp.millis();
+        if let Some(new) = new {
+            let decision = decision(state, new, actor, now)?;
+            state.apply(Body::Mutate(decision), then).await?;
+        }
+        let (mut progress, mut has_begun) = (give_up::Progress::default(), false);
+        while let Some((step, next)) = give_up::step(&state.view(), state.state(), &progress)? {
+            if !step.writes.is_empty() {
+                state.apply(Body::Mutate(step), then).await?;
+            }
+            (progress, has_begun) = (next, true);
+        }
+        Ok::<_, Box<dyn Error + Send + Sync>>(has_begun)
+    };
+    given_up
+        .await
+        .map_err(|error| BackupError::Erasures(format!("the secrets cannot be given up: {error}")))
+}
+
+/// The merges in this state that were undone later: the name of each merged account, and its
+/// survivor. They cannot be undone here, because only sealed rows say which data belongs to whom.
+pub(super) fn irreversible_merges(
+    view: &dyn View,
+    later: &Later,
+) -> Result<Vec<(String, AccountId)>, EngineError> {
+    let mut merges = Vec::new();
+    for realm in realm::all(view) {
+        let realm = realm?.value;
+        for entry in later.entries.iter().filter(|entry| entry.is_of(&realm)) {
+            if let Erasure::MergeUndone(id) = &entry.erasure
+                && let Some(survivor) = give_up::survivor_of(view, &realm, id)?
+            {
+                merges.push((format!("realms/{}/accounts/{id}", realm.id), survivor));
+            }
+        }
+    }
+    Ok(merges)
+}
+
+/// The new keys, and the record for the audit log.
+fn decision(state: &Amending, new: &NewKeys, actor: &Actor, now: Millis) -> Result<Mutation, EngineError> {
+    let view = state.view();
+    let mut stored = keys::read(&*view)?;
+    // The time is part of an audit record's key, and the record of the erasures may follow in the
+    // same millisecond.
+    let place = AuditPlace {
+        time: now.minus(1),
+        node: 0,
+        kind: AuditKind::Act,
+    };
+    let group = AuditGroup {
+        call: AuditedCall {
+            caller: "holdfast".into(),
+            method: "restore".into(),
+            actor: actor.actor.clone(),
+            reason: actor.reason.clone(),
+            ..AuditedCall::default()
+        },
+        entries: vec![AuditEntry {
+            time: place.time,
+            request: serde_json::json!({ "give_up_secrets": stored.value.root_key() }).to_string(),
+            account: String::new(),
+            count: 1,
+            accounts_read: 0,
+        }],
+    };
+    stored.value.give_up(&new.receipt_key, new.wrapped.clone(), now);
+    if !state.state().has(Feature::KeyReplacement) {
+        stored.value.earlier_verifier_keys.clear();
+    }
+    let mut mutation = stored.mutation();
+    let records = audit::encode(place.time, place.kind, &[group]);
+    mutation.writes.push(audit::append(&*view, place, &records)?);
+    Ok(mutation)
+}

@@ -1,0 +1,41 @@
+//! Ends the sessions and one-time codes of a restored state, because the state lacks later logouts
+//! and later uses of codes. That takes one write for each realm.
+
+use holdfast_backup::BackupError;
+use holdfast_consensus::Amending;
+use holdfast_machine::Body;
+use holdfast_markers::planted;
+use holdfast_storage::schema::realm;
+use holdfast_types::{Feature, Millis, SessionReach};
+
+use crate::report::Ended;
+use crate::support::local;
+
+/// This changes the rows of the realms, so it must follow all changes of accounts.
+pub(crate) async fn end_all(state: &mut Amending) -> Result<Ended, BackupError> {
+    let all: Vec<_> = realm::all(&*state.view()).collect::<Result<_, _>>()?;
+    let mut ended = Ended {
+        realms: Vec::new(),
+        is_upgraded: state.state().has(Feature::CodeGenerations),
+    };
+    // Nothing may be written to a realm once its purge has begun.
+    for one in all
+        .iter()
+        .filter(|one| one.value.deletion.is_none_or(|deletion| !deletion.purged))
+    {
+        // A plain counter could repeat a value, because a node of 0.6.0 drops the field from the
+        // realm's row.
+        let generation = match planted!("restore-keeps-codes") {
+            true => one.value.code_generation,
+            false => state.state().stamp.0.max(one.value.code_generation + 1),
+        };
+        let mutation = realm::end_sessions(one, generation).map_err(local)?;
+        state
+            .apply(Body::Mutate(mutation), Millis(0))
+            .await
+            .map_err(local)?;
+        let reach = SessionReach::of_realm(&one.value.config);
+        ended.realms.push((one.value.id.clone(), reach));
+    }
+    Ok(ended)
+}

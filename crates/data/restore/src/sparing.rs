@@ -1,0 +1,249 @@
+//! Which later changes the operator has spared, by their actor or by their line in the plan. A
+//! restore does not re-apply a spared change.
+
+mod erasures;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use holdfast_backup::{BackupError, Descent, Obstacle, parse_time, time_text};
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{AccountId, Millis, Realm};
+use serde_json::{Value, json};
+
+pub(crate) use self::erasures::{LedgerEvent, lifecycle_event, lines_of};
+use crate::account_history::{AccountHistory, Action, Author, Step};
+
+pub(crate) const SPARE: &str = "spare";
+pub(crate) const REPEAT: &str = "repeat";
+/// The first word of a line that cannot be spared.
+pub(crate) const ALWAYS: &str = "always";
+/// The first word of a line that only a restore with `--replace` re-applies.
+pub(crate) const NAME: &str = "name";
+/// A deletion and its purge are one decision.
+pub(crate) const ERASED: &str = "erased";
+pub(crate) const UNDELETED: &str = "undeleted";
+
+/// A line of the plan: one later change.
+pub(crate) struct Line {
+    /// The account or the realm.
+    pub(crate) name: String,
+    /// Such as `deleted`, `credentials` or `restricted:fraud`.
+    pub(crate) what: String,
+    time: Millis,
+    /// One log entry may contain changes by several callers.
+    pub(crate) authors: Vec<Author>,
+}
+
+impl Line {
+    /// The line of a step. `None` for erasures, whose lines come from the ledgers, and for steps
+    /// without an author.
+    pub(crate) fn of(name: String, step: &Step) -> Option<Self> {
+        let what = match &step.action {
+            Action::Restrict {
+                code, after: None, ..
+            } => format!("lifted:{code}"),
+            Action::Restrict {
+                code, lifts: true, ..
+            } => format!("shortened:{code}"),
+            Action::Restrict { code, .. } => format!("restricted:{code}"),
+            Action::ChangeCredentials { .. } => "credentials".into(),
+            Action::ChangeIdentifiers { .. } => "identifiers".into(),
+            Action::Merge(_) => "merged".into(),
+            Action::Unmerge(_)
+            | Action::Absorb(_)
+            | Action::Erase
+            | Action::Undelete
+            | Action::Write { .. } => return None,
+        };
+        Some(Line {
+            name,
+            what,
+            time: step.time()?,
+            authors: step.authors.clone(),
+        })
+    }
+
+    /// The key by which an edited plan names this line. `None`: the line cannot be spared.
+    pub(crate) fn mark(&self) -> Option<LineKey> {
+        Some((self.name.clone(), topic(&self.what)?, self.time))
+    }
+}
+
+/// The name, the topic and the time of a line.
+pub(crate) type LineKey = (String, String, Millis);
+
+pub(crate) fn name_of(realm: &Realm, id: Option<&AccountId>) -> String {
+    match id {
+        Some(id) => format!("realms/{}/accounts/{id}", realm.id),
+        None => format!("realms/{}", realm.id),
+    }
+}
+
+/// The topic of a change: lines with the same topic overrule each other. `None`: the change cannot
+/// be spared.
+pub(crate) fn topic(what: &str) -> Option<String> {
+    match what.split_once(':').unwrap_or((what, "")) {
+        ("deleted" | "purged", "") => Some(ERASED.into()),
+        ("credentials" | "identifiers" | "merged" | UNDELETED, "") => Some(what.into()),
+        // A plan cannot tell whether a restriction of the restored state was shortened.
+        ("restricted" | "shortened" | "lifted", code) => Some(format!("restriction:{code}")),
+        _ => None,
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.name, self.what, time_text(self.time))?;
+        // Callers choose these texts, so JSON keeps them on one line.
+        let mut authors = self.authors.iter();
+        authors.try_for_each(|one| write!(f, " caller={} actor={}", json!(one.caller), json!(one.actor)))
+    }
+}
+
+/// The later changes that the operator has marked as mistakes.
+#[derive(Debug, Clone, Default)]
+pub struct Sparing {
+    /// The changes of these actors.
+    pub actors: BTreeSet<String>,
+    /// The marked lines, each with its number in the file.
+    pub(crate) lines: BTreeMap<LineKey, usize>,
+    /// Whether the operator has given a plan, even one without marks.
+    has_plan: bool,
+}
+
+impl Sparing {
+    /// Reads an edited plan. A change whose line was deleted is still re-applied.
+    ///
+    /// # Errors
+    /// If a line is malformed. The error names the first one.
+    pub fn of_plan(text: &str) -> Result<Self, BackupError> {
+        let mut sparing = Sparing {
+            has_plan: true,
+            ..Sparing::default()
+        };
+        for (number, line) in (1..).zip(text.lines()) {
+            let wrong = |why: String| wrong_line(number, &why);
+            let words: Vec<&str> = line.split_whitespace().take(4).collect();
+            let (verb, name, what, time) = match words[..] {
+                [] => continue,
+                [first, ..] if first.starts_with('#') => continue,
+                [verb, name, what, time] if name.starts_with("realms/") => {
+                    (verb.to_lowercase(), name, what, time)
+                }
+                _ => {
+                    return Err(wrong(format!(
+                        "it must have `{REPEAT}` or `{SPARE}`, a name, a change and a time"
+                    )));
+                }
+            };
+            let time = parse_time(time).ok_or_else(|| wrong(format!("`{time}` is not a time")))?;
+            match (verb.as_str(), topic(what)) {
+                (SPARE, Some(topic)) => drop(sparing.lines.insert((name.to_owned(), topic, time), number)),
+                (SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
+                (REPEAT | ALWAYS | NAME, _) => {}
+                _ => {
+                    return Err(wrong(format!(
+                        "it begins with `{verb}`, not with `{REPEAT}` or `{SPARE}`"
+                    )));
+                }
+            }
+        }
+        Ok(sparing)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.actors.is_empty() && self.lines.is_empty()
+    }
+
+    pub(crate) fn has_lines(&self) -> bool {
+        !self.lines.is_empty()
+    }
+
+    /// Fails if the restore of a later generation spared changes, and the operator has not decided
+    /// about them again.
+    pub(crate) fn require_decision(&self, later: &Descent) -> Result<(), BackupError> {
+        let actors = later.spared_actors.difference(&self.actors);
+        let spared: Vec<String> = actors
+            .map(|actor| format!("the changes of the actor {}", json!(actor)))
+            .chain(later.has_spared_lines.then(|| "lines of a plan".to_owned()))
+            .collect();
+        if self.has_plan || spared.is_empty() {
+            return Ok(());
+        }
+        Err(Obstacle::State.because(
+            format!(
+                "the restore that made cluster {} spared {}; repeating them may lift bans and deletions",
+                later.cluster_id,
+                spared.join(" and ")
+            ),
+            "spare the same actors with --spare-by-actor, or decide each line with --plan and --with-plan",
+        ))
+    }
+
+    pub(crate) fn covers(&self, line: &Line) -> bool {
+        let is_of_actors =
+            !line.authors.is_empty() && line.authors.iter().all(|one| self.actors.contains(&one.actor));
+        line.mark()
+            .is_some_and(|mark| is_of_actors || self.lines.contains_key(&mark))
+    }
+
+    /// The steps of an account. Each says whether it is spared.
+    pub(crate) fn steps(
+        &self,
+        history: &AccountHistory,
+        realm: &Realm,
+        id: &AccountId,
+    ) -> Result<Vec<Step>, EngineError> {
+        let mut steps = history.steps(realm, id)?;
+        for step in steps.iter_mut().filter(|_| !self.is_empty()) {
+            step.is_spared = Line::of(name_of(realm, Some(id)), step).is_some_and(|line| self.covers(&line));
+        }
+        Ok(steps)
+    }
+
+    /// The decisions, for the audit log.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = Value> {
+        let actors = self.actors.iter().map(|actor| json!({ "spare_by_actor": actor }));
+        let lines = self
+            .lines
+            .keys()
+            .map(|(name, topic, time)| json!({ "spare": name, "change": topic, "time": time_text(*time) }));
+        actors.chain(lines)
+    }
+}
+
+pub(crate) fn wrong_line(number: usize, why: &str) -> BackupError {
+    Obstacle::Input.because(
+        format!("line {number} of the plan is wrong: {why}"),
+        format!("change only first words, to `{SPARE}`; --plan FILE writes a new plan"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edited_plan_is_read_or_its_wrong_line_is_named() {
+        let line = "realms/default/accounts/ann deleted 2026-01-31T14:32:10Z caller=null actor=\"a b\"";
+        let read = |text: &str| Sparing::of_plan(&format!("# plan\r\n\r\n{text}\r\n"));
+        assert!(read(&format!("repeat {line}")).unwrap().lines.is_empty());
+        assert_eq!(read(&format!(" Spare\t{line}")).unwrap().lines.len(), 1);
+        for (text, why) in [
+            (format!("sprae {line}"), "begins with `sprae`"),
+            (line.to_owned(), "must have `repeat` or `spare`"),
+            (
+                format!("spare {}", line.replace("deleted", "withdrawn")),
+                "cannot be spared",
+            ),
+            (format!("spare {}", line.replace("T14", "T41")), "is not a time"),
+        ] {
+            let refusal = read(&text).unwrap_err().to_string();
+            assert!(
+                refusal.contains("line 3 of") && refusal.contains(why),
+                "{refusal}"
+            );
+        }
+    }
+}

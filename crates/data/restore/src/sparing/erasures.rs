@@ -1,0 +1,196 @@
+//! Makes the plan's lines about erasures, and removes the ledger entries of spared lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_accounts::View as _;
+use holdfast_backup::Later;
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::{RowView, realm};
+use holdfast_types::{AccountId, Erasure, Millis};
+
+use super::{Line, Sparing, UNDELETED, name_of};
+use crate::account_history::{AccountHistory, Action, Step};
+use crate::erasures::{Exemption, StatesBeforeSparing, losses};
+
+const DELETED: &str = "deleted";
+const PURGED: &str = "purged";
+
+/// A ledger entry as the plan shows it: the word for the change, and its time.
+pub(crate) type LedgerEvent = (String, Millis);
+
+/// The account that an entry deletes, purges or keeps (`None`: the realm), and the plan's word for
+/// that.
+pub(crate) fn lifecycle_event(erasure: &Erasure) -> Option<(Option<&AccountId>, &'static str)> {
+    match erasure {
+        Erasure::Deleted { account, .. } => Some((account.as_ref(), DELETED)),
+        Erasure::Undeleted(account) => Some((account.as_ref(), UNDELETED)),
+        Erasure::Spared(account) => Some((account.as_ref(), "kept")),
+        Erasure::Purged { account, .. } => Some((Some(account), PURGED)),
+        Erasure::RealmPurged => Some((None, PURGED)),
+        _ => None,
+    }
+}
+
+/// The lines for the entries about one account or realm, oldest first. Each comes with the
+/// positions of its entries in `events`.
+pub(crate) fn lines_of(name: &str, events: Vec<LedgerEvent>, steps: &[Step]) -> Vec<(Line, Vec<usize>)> {
+    let mut events = Vec::from_iter(events.into_iter().enumerate());
+    events.sort_by_key(|(_, (_, time))| *time);
+    let mut lines: Vec<(Line, Vec<usize>)> = Vec::new();
+    for (at, (what, time)) in events {
+        let is_it = |step: &&Step| match step.action {
+            Action::Erase => [DELETED, PURGED].contains(&what.as_str()),
+            Action::Undelete => what == UNDELETED,
+            _ => false,
+        };
+        let own = steps
+            .iter()
+            .filter(is_it)
+            .filter(|step| step.time() == Some(time));
+        let authors = Vec::from_iter(own.flat_map(|step| step.authors.clone()));
+        let last = lines
+            .iter_mut()
+            .rfind(|(line, _)| line.mark().is_some() || line.what == "kept");
+        match last {
+            // A purge at the end of a grace period shares the line of its deletion, which the
+            // operator may have marked already.
+            Some((last, positions))
+                if what == PURGED && last.what == DELETED && (authors.is_empty() || last.time == time) =>
+            {
+                last.what = what;
+                positions.push(at);
+            }
+            _ => {
+                let name = name.to_owned();
+                lines.push((
+                    Line {
+                        name,
+                        what,
+                        time,
+                        authors,
+                    },
+                    vec![at],
+                ));
+            }
+        }
+    }
+    lines
+}
+
+impl Sparing {
+    /// Removes the entries from `later` that only spared steps have caused. Returns the names that
+    /// must also be spared as a whole, and the accounts that the removal has already exempted.
+    pub(crate) fn amend(
+        &self,
+        view: &Arc<dyn View>,
+        history: Option<&AccountHistory>,
+        later: &mut Later,
+    ) -> Result<(Vec<String>, Vec<Exemption>), EngineError> {
+        if self.is_empty() {
+            return Ok(Default::default());
+        }
+        let unspared = StatesBeforeSparing::of(view, later)?;
+        let (mut dropped, mut kept) = (BTreeSet::new(), Vec::new());
+        for realm in realm::all(&**view) {
+            let rows = RowView::new(view.clone(), Arc::new(realm?));
+            let steps = |id: Option<&AccountId>| match history.zip(id) {
+                Some((history, id)) => self.steps(history, rows.realm(), id),
+                None => Ok(Vec::new()),
+            };
+            let mut subjects: BTreeMap<_, (Vec<usize>, Vec<LedgerEvent>)> = BTreeMap::new();
+            for (at, entry) in later.entries.iter().enumerate() {
+                if let Some((id, what)) =
+                    lifecycle_event(&entry.erasure).filter(|_| entry.is_of(rows.realm()))
+                {
+                    let (positions, events) = subjects.entry(id).or_default();
+                    positions.push(at);
+                    events.push((what.to_owned(), entry.stamp.millis()));
+                }
+            }
+            for (id, (positions, events)) in subjects {
+                let name = name_of(rows.realm(), id);
+                let lines = lines_of(&name, events, &steps(id)?);
+                match self.spared_entries(&rows, id, &lines)? {
+                    Some(spared) => dropped.extend(spared.into_iter().map(|at| positions[at])),
+                    None => kept.push(name),
+                }
+            }
+            dropped.extend(drop_spared_merges(&rows, later, |id| steps(Some(id)))?);
+        }
+        let mut positions = 0..;
+        later
+            .entries
+            .retain(|_| positions.next().is_some_and(|at| !dropped.contains(&at)));
+        if !kept.is_empty() {
+            let losses = losses(view, later)?;
+            kept.retain(|name| losses.contains_key(name));
+        }
+        Ok((kept, unspared.exemptions(later)?))
+    }
+
+    /// The positions of the entries to drop, so that the last line that is not spared counts.
+    /// `None`: only spared lines erase the account or realm, so it is spared as a whole.
+    fn spared_entries(
+        &self,
+        rows: &RowView,
+        id: Option<&AccountId>,
+        lines: &[(Line, Vec<usize>)],
+    ) -> Result<Option<Vec<usize>>, EngineError> {
+        let count = lines
+            .iter()
+            .rev()
+            .take_while(|(line, _)| self.covers(line))
+            .count();
+        let (before, spared) = lines.split_at(lines.len() - count);
+        let is_deleted = match (before.last(), spared) {
+            (_, []) => true,
+            // The id may have been given to another person since.
+            (Some((last, _)), _) => {
+                last.what == DELETED || before.iter().any(|(line, _)| line.what == PURGED)
+            }
+            // This purge has no author, so the operator means the deletion that led to it.
+            (None, [(only, _)]) if only.what == PURGED && only.authors.is_empty() => false,
+            (None, _) => match id {
+                Some(id) => rows.standing(id)?.is_some_and(|row| row.value.deletion.is_some()),
+                None => rows.realm().deletion.is_some(),
+            },
+        };
+        Ok(is_deleted.then(|| {
+            spared
+                .iter()
+                .flat_map(|(_, positions)| positions.clone())
+                .collect()
+        }))
+    }
+}
+
+/// Removes the accounts of spared merges from their survivors' purges. Returns the positions of the
+/// entries of those merges.
+fn drop_spared_merges(
+    rows: &RowView,
+    later: &mut Later,
+    steps: impl Fn(&AccountId) -> Result<Vec<Step>, EngineError>,
+) -> Result<Vec<usize>, EngineError> {
+    let (mut positions, mut separate) = (Vec::new(), BTreeSet::new());
+    for (at, entry) in later.entries.iter_mut().enumerate() {
+        if !entry.is_of(rows.realm()) {
+            continue;
+        }
+        let time = Some(entry.stamp.millis());
+        match &mut entry.erasure {
+            Erasure::Merged { account, .. } => {
+                let is_it = |step: &Step| matches!(step.action, Action::Merge(_)) && step.time() == time;
+                if steps(account)?.iter().any(|step| is_it(step) && step.is_spared) {
+                    positions.push(at);
+                    separate.insert(account.clone());
+                } else {
+                    separate.remove(account);
+                }
+            }
+            Erasure::Purged { merged, .. } => merged.retain(|one| !separate.contains(one)),
+            _ => {}
+        }
+    }
+    Ok(positions)
+}
