@@ -1,6 +1,7 @@
 //! `holdfast backup …`: one file per command, and what several of them share.
 
 mod archive;
+mod check;
 mod copy_progress;
 mod create;
 mod delete;
@@ -50,6 +51,7 @@ pub(crate) enum Backup {
     Verify(verify::Verify),
     Restore(restore::Restore),
     Archive(archive::Archive),
+    Check(check::Check),
     LiftFence(lift_fence::LiftFence),
     Delete(delete::Delete),
 }
@@ -62,6 +64,7 @@ pub(crate) async fn run(command: &Backup, global: &Global) -> Result<(), Failure
         Backup::Verify(verify) => verify::run(verify, global).await,
         Backup::Restore(restore) => Box::pin(restore::run(restore, global)).await,
         Backup::Archive(archive) => archive::run(archive, global).await,
+        Backup::Check(check) => check::run(check, global).await,
         Backup::LiftFence(lift) => Box::pin(lift_fence::run(lift, global)).await,
         Backup::Delete(delete) => Box::pin(delete::run(delete, global)).await,
     }

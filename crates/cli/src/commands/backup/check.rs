@@ -1,0 +1,70 @@
+//! `holdfast backup check`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use holdfast_backup::{BackupError, Generations, Life, Place, Wanted, time_text};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{Selected, failed, open_place};
+use crate::terminal::args::Global;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output;
+
+/// Check that a stopped cluster has archived all the writes that it acknowledged.
+///
+/// Checks the newest cluster that descends from the selected backup. Exits with code 4 if writes
+/// may be missing, and with code 3 if that cluster has no log archive. It changes nothing.
+/// Unlike `holdfast backup verify`, it does not read the accounts.
+#[derive(Debug, Args)]
+pub(crate) struct Check {
+    #[command(flatten)]
+    selected: Selected,
+    /// ID of the cluster that is being restored. Its own restore, if that has begun, is ignored.
+    #[arg(long, value_name = "ID")]
+    new_cluster: Option<Uuid>,
+}
+
+/// Runs the command.
+pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
+    let (place, keys) = (open_place(&check.selected.place)?, check.selected.keys()?);
+    let new_id = check.new_cluster.map(|id| id.to_string());
+    let generations = Generations::read(vec![place.clone()], keys, new_id).await;
+    let (generations, wanted) = (generations.map_err(failed)?, check.selected.wanted());
+    let newest = Box::pin(newest_cluster(generations, &place, &wanted)).await;
+    let (Some((cluster_id, life)), gaps) = newest.map_err(failed)? else {
+        let why = format!("{} has no log archive for that backup", place.shown());
+        return Err(Failure::new(Exit::NotFound, why));
+    };
+    if let Some(why) = gaps.first() {
+        let why = format!("a later cluster may have acknowledged more writes: {why}");
+        return Err(Failure::new(Exit::Conflict, why));
+    }
+    let Some(stop) = life.stop() else {
+        let why = format!("the log archive of cluster {cluster_id} may lack its last writes");
+        return Err(Failure::new(Exit::Conflict, why)
+            .hint("stop all its nodes, and run `holdfast backup archive` on their data directories"));
+    };
+    let log_time = time_text(stop.log_time);
+    let document = json!({ "cluster_id": cluster_id, "log_index": stop.log_index, "log_time": log_time });
+    output::result(global.output, &document, || {
+        format!("the log archive of cluster {cluster_id} is complete, and ends at {log_time}")
+    })
+}
+
+/// The last generation that has run, and why later generations may be unknown.
+async fn newest_cluster(
+    mut generations: Generations,
+    place: &Place,
+    wanted: &Wanted,
+) -> Result<(Option<(String, Life)>, Vec<String>), BackupError> {
+    let first = generations.choose(place, wanted).await?.manifest.cluster_id;
+    let kin = generations.kin(&first, &BTreeMap::new()).await?;
+    for cluster_id in kin.successors.into_iter().rev().chain([first]) {
+        if let Some(life) = Life::find(&kin.places, &cluster_id).await? {
+            return Ok((Some((cluster_id, life)), kin.gaps));
+        }
+    }
+    Ok((None, kin.gaps))
+}
