@@ -86,7 +86,15 @@ impl View {
             Step::Wait(_) | Step::Done => self.step_among(|pod| pod.is_outdated),
         };
         match step {
-            Step::Wait(why) => Err(wait(why)),
+            // The wait may be for an outdated pod that only the new revision lets rejoin.
+            Step::Wait(why) => match self
+                .pods
+                .iter()
+                .find(|pod| pod.is_outdated && self.is_cut_off(pod))
+            {
+                Some(pod) => Ok(Action::Mend(pod.clone())),
+                None => Err(wait(why)),
+            },
             Step::Restart { node_id, admin } => {
                 let pod = self.pod(pod_at(&admin)).cloned();
                 let pod = pod.ok_or_else(|| wait(format!("node {node_id} has no pod")))?;
@@ -126,6 +134,19 @@ impl View {
         };
         let mut own = members(leader).iter().filter(|member| pod_of(member) == pod.name);
         !pod.is_ready && own.all(|member| !answers && !is_heard(leader, member))
+    }
+
+    /// Whether a leader has a quorum without this pod, and has no contact with it. A node that
+    /// cannot read its root key is excluded, because a restart would lose the keys in its memory.
+    fn is_cut_off(&self, pod: &Pod) -> bool {
+        let Some(leader) = next::leader(&self.found) else {
+            return false;
+        };
+        let privacy = self.node(&pod.name).and_then(|node| node.privacy.as_ref());
+        let mut own = members(leader).iter().filter(|member| pod_of(member) == pod.name);
+        !pod.is_ready
+            && !privacy.is_some_and(|privacy| privacy.keys_in_memory && !privacy.key_problem.is_empty())
+            && own.all(|member| member.node_id != leader.leader_node_id && !is_heard(leader, member))
     }
 
     /// The next step before Helm changes the stateful sets. `claimed`: the pods that have a claim.

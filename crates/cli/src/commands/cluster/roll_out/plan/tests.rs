@@ -5,7 +5,8 @@ use super::*;
 /// Each word is a node: its id, and letters for what is special. Node 1 leads.
 ///
 /// `o`: outdated. `x`: crashed. `d`: drained. `l`: a learner. `f`: in another region.
-/// `u`: not ready. `c`: cut off from the leader.
+/// `u`: not ready. `c`: cut off from the leader. `e`: empty, and waiting to join under a new id.
+/// `k`: has keys in memory, but cannot read its root key.
 fn view(nodes: &str) -> View {
     let mut shard = v1::ShardStatus {
         leader_node_id: 1,
@@ -42,24 +43,16 @@ fn view(nodes: &str) -> View {
             is_ready: runs && !word.contains('u'),
             ..Pod::default()
         }));
-        running.extend(runs.then_some((node_id, admin, word.contains('d'))));
+        running.extend(runs.then_some((node_id, admin, word)));
     }
-    let found = running.into_iter().map(|(node_id, address, drained)| {
-        let mut shard = shard.clone();
+    let found = running.into_iter().map(|(node_id, address, word)| {
+        let (node, mut shard) = (node(node_id, word), shard.clone());
+        let node_id = node.node_id;
         if node_id == 1 {
             shard.set_role(v1::ReplicaRole::Leader);
         }
-        let serving = if drained {
-            v1::ServingState::Draining
-        } else {
-            v1::ServingState::Serving
-        };
         let status = Ok(v1::GetStatusResponse {
-            node: Some(v1::NodeStatus {
-                node_id,
-                serving: serving.into(),
-                ..Default::default()
-            }),
+            node: Some(node),
             shards: vec![shard],
             ..Default::default()
         });
@@ -72,6 +65,24 @@ fn view(nodes: &str) -> View {
     View {
         found: found.collect(),
         pods,
+    }
+}
+
+/// The status of a node that runs, for its word in [`view`].
+fn node(id: u64, word: &str) -> v1::NodeStatus {
+    let serving = match word.contains('d') {
+        true => v1::ServingState::Draining,
+        false => v1::ServingState::Serving,
+    };
+    v1::NodeStatus {
+        node_id: id + if word.contains('e') { 1_000_000 } else { 0 },
+        serving: serving.into(),
+        privacy: word.contains('k').then(|| v1::NodePrivacy {
+            keys_in_memory: true,
+            key_problem: "unreachable".to_owned(),
+            ..Default::default()
+        }),
+        ..Default::default()
     }
 }
 
@@ -111,6 +122,11 @@ fn pods_are_replaced_only_while_the_cluster_can_spare_them() {
         ("1f 2o 3fc", "123", "wait: node 3 does not answer the leader"),
         ("1o 2o 3ou", "123", "restart 3"),
         ("1o 2o 3ouc", "123", "restart 3"),
+        ("1 2 3ouce", "123", "mend 3"),
+        ("1 2 3 4ouc 5ouc", "12345", "mend 4"),
+        ("1 2 3uce", "123", "wait: pod 3"),
+        ("1 2 3ouck", "123", "wait: node 3 has a problem"),
+        ("1ou 2ouc 3ouc", "123", "wait: the cluster has no leader"),
         ("1 2 3 4lx", "123", "refuse: pod 4 is not in the values"),
         ("1 2 3 4 5l", "12345", "wait: 4 of 5 voters"),
         ("1f 2 3 4l", "12345", "done"),
