@@ -69,7 +69,7 @@ done
 {
     echo '{ apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: { name: local },
         provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer }'
-    for volume in {a,b,c}-{1..8}; do
+    for volume in {a,b,c}-{1..16}; do
         mkdir -p "volumes/$volume"
         cat <<END
 ---
@@ -88,6 +88,19 @@ END
     done
 } | sed '1i ---' | kubectl create --filename - >/dev/null
 kubectl create namespace accounts
+# All machines share this directory.
+mkdir --mode 777 backups
+kubectl create --filename - >/dev/null <<END
+apiVersion: v1
+kind: PersistentVolume
+metadata: { name: backups }
+spec: { capacity: { storage: 1Gi }, accessModes: [ReadWriteMany], hostPath: { path: $WORK/backups } }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: { name: backups }
+spec: { volumeName: backups, accessModes: [ReadWriteMany], resources: { requests: { storage: 1Gi } } }
+END
 kubectl label namespace accounts pod-security.kubernetes.io/enforce=restricted
 eventually kubectl wait --for condition=Ready node/{a,b,c}
 daemon proxy kube-proxy --kubeconfig kubeconfig --hostname-override a --proxy-mode nftables --masquerade-all \

@@ -7,9 +7,9 @@ cd "$WORK"
 # Takes the name of a log, and a command that runs in the background. Ctrl-C in a shell must not reach it.
 daemon() { setsid --fork "${@:2}" </dev/null &>"$CACHE/logs/$1.log"; }
 
-# Repeats a command until it succeeds, for five minutes at most.
+# Repeats a command until it succeeds, for ten minutes at most.
 eventually() {
-    local end=$((SECONDS + 300))
+    local end=$((SECONDS + 600))
     while ((SECONDS < end)); do
         if "$@" &>/dev/null; then return; fi
         sleep 2

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Adds two images to those of the releases, as `docker save` would write them: `pause`, and the newest release with a
-# fault. That release also becomes the command `holdfast`.
+# Adds images to those of the releases, as `docker save` would write them: `pause`, and the newest release with
+# faults. That release also becomes the command `holdfast`.
 # shellcheck source=tests/pods/common.sh
 . "${HERE:?start this through run.sh}/common.sh"
 newest=$(basename "$(printf '%s\n' "$PACKAGES"/holdfast_*.deb | sort --version-sort | tail -1)" .deb)
-mkdir -p bin {pause,bad}/layer
+mkdir -p bin {pause,bad,isolated}/layer
 dpkg-deb --fsys-tarfile "$PACKAGES/$newest.deb" | tar --extract --directory bin --strip-components 3 ./usr/bin/holdfast
 
 # Takes a directory with an unpacked image, and a name. Puts its directory `layer` on top, and saves it.
@@ -33,3 +33,12 @@ install -D /dev/stdin bad/layer/usr/local/bin/holdfast <<'END'
 exec /usr/bin/holdfast "$@"
 END
 save bad holdfast:bad
+
+# The nodes of this image answer operators, but no other node can reach them.
+tar --extract --file "images/$newest.tar" --directory isolated
+install -D /dev/stdin isolated/layer/usr/local/bin/holdfast <<'END'
+#!/bin/sh
+[ "$1 $2" != "serve --config" ] || export HOLDFAST_LISTEN__PEER=127.0.0.1:7300
+exec /usr/bin/holdfast "$@"
+END
+save isolated holdfast:isolated

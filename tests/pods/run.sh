@@ -5,6 +5,9 @@
 #
 # PACKAGES is a directory with the Debian packages of 0.4.0 and of this release. A command, such as `bash`, runs instead
 # of the story. The cluster has its own namespaces and no route out. All its processes end with the first one.
+#
+# To run some chapters, give the command `$PWD/tests/pods/story.sh make_secrets CHAPTER…`. With CHART=DIRECTORY, they
+# test another copy of the chart.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 packages=$(realpath "${1:?name a directory with the Debian packages}")
@@ -20,10 +23,10 @@ exec 9>"$cache/lock"
 flock --nonblock 9 || { echo "Another test with pods is running." >&2 && exit 2; }
 
 # Later kubelets refuse cgroup v1.
-if [[ ! -e $cache/conda/complete ]]; then
+if [[ ! -e $cache/conda/complete || ! -e $cache/conda/bin/redis-server ]]; then
     rm -rf "$cache/conda"
     micromamba create --yes --quiet --channel conda-forge --prefix "$cache/conda" \
-        kubernetes-{server,node,client}=1.34 etcd kubernetes-helm coredns
+        kubernetes-{server,node,client}=1.34 etcd kubernetes-helm coredns redis-server
     touch "$cache/conda/complete"
 fi
 # These are only unpacked, because an installation would start a daemon.
@@ -32,6 +35,10 @@ if [[ ! -e $cache/debian/complete ]]; then
     (cd "$cache/debian" && apt-get download containerd containernetworking-plugins)
     for package in "$cache"/debian/*.deb; do dpkg --extract "$package" "$cache/debian"; done
     touch "$cache/debian/complete"
+fi
+if ! cmp --silent "$here/controllers.sh" "$cache/controllers/complete"; then
+    "$here/controllers.sh" "$cache/controllers"
+    cp "$here/controllers.sh" "$cache/controllers/complete"
 fi
 
 clean() {
@@ -56,8 +63,8 @@ done
 echo "The logs of Kubernetes go to $cache/logs."
 
 env --default-signal --ignore-environment TERM="${TERM:-dumb}" HOME="$work" KUBECONFIG="$work/kubeconfig" \
-    PATH="$work/bin:$cache/conda/bin:$cache/debian/usr/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
-    HERE="$here" CACHE="$cache" WORK="$work" PACKAGES="$packages" \
+    PATH="$work/bin:$cache/conda/bin:$cache/controllers/bin:$cache/debian/usr/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
+    HERE="$here" CACHE="$cache" WORK="$work" PACKAGES="$packages" CHART="${CHART-}" \
     setpriv --pdeathsig KILL "$here/isolate.sh" holdfast-pods "$work/cgroups" \
     --net --ipc --pid --fork --kill-child --mount-proc catatonit -- "$here/cluster.sh" "${@:-$here/story.sh}" <&0 &
 wait $!

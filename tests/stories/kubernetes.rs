@@ -31,7 +31,7 @@ const REFUSALS: &[(&str, &str)] = &[
     ("regions.ap.groups.a.role=replica,regions.ap.groups.a.zone=a,regions.ap.groups.a.firstId=1,regions.ap.domain=ap.example", "regions.ap.networks is required"),
     ("image.repository=", "image.repository is required"),
     ("tls.secret=mine", "either tls.secret or tls.issuerRef"),
-    ("backup.bucket=", "settings for backups, but no place"),
+    ("backup.bucket=", "settings for backups, but no backup location"),
     ("backup.claim=nfs", "only one of backup.bucket and backup.claim"),
     ("backup.bucket=,backup.claim=nfs", "other regions cannot reach backup.claim"),
     ("config.tls.metrics=true", "cannot be used with config.tls.metrics"),
@@ -210,7 +210,12 @@ fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
         ("region=eu", &["init", "verify"][..]),
         ("init=false", &["verify"]),
         ("stopped=true", &["verify"]),
-        ("restore.node=10", &["fill", "verify"]),
+        (
+            "restore.node=10",
+            &["archive", "archive", "archive", "fill", "verify"],
+        ),
+        ("restore.node=10,restore.args={--copy}", &["fill", "verify"]),
+        ("restore.node=10,restore.acceptDataLoss=true", &["fill", "verify"]),
         ("load.node=10,load.move=/mnt/input/move.toml", &["fill", "verify"]),
         ("region=us", &[]),
         ("region=us,restore.node=10", &[]),
@@ -222,7 +227,7 @@ fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
             .filter_map(|job| text(&job["metadata"]["name"]).split('-').nth(1))
             .collect();
         assert_eq!(names, expected, "{set}");
-        // Argo CD would create this hook first, and the job would then found nothing.
+        // Argo CD would create this hook first, and the job would then bootstrap nothing.
         assert!(of_kind(&objects, "ConfigMap").all(|map| map["metadata"]["name"] != "holdfast.upgrading"));
     }
 
@@ -230,7 +235,7 @@ fn jobs_run_only_where_they_belong_and_do_not_count_as_nodes() {
     let config = text(&named(&objects, "ConfigMap", "holdfast-a")["data"]["node.toml"]);
     assert!(
         config.contains("holdfast-a-110."),
-        "founders ask the replica: {config}"
+        "initial voters ask the replica: {config}"
     );
     let admitted = &named(&objects, "NetworkPolicy", "holdfast")["spec"]["ingress"][1]["from"][0];
     for (kind, name, containers) in [("StatefulSet", "holdfast-a", 2), ("Job", "holdfast-init", 1)] {
@@ -270,7 +275,13 @@ fn a_rollout_must_be_asked_for_and_may_delete_only_its_own_pods() {
         }
     };
     for set in ["region=eu", "rollout.enabled=true,stopped=true"] {
-        assert_eq!(of_kind(&helm.render("template", set), "Role").count(), 0, "{set}");
+        let for_argo_cd = helm.render("template", &format!("{set},protectClaims=false"));
+        let for_helm = helm.render("template --is-upgrade", set);
+        assert_eq!(
+            of_kind(&[for_argo_cd, for_helm].concat(), "Role").count(),
+            0,
+            "{set}"
+        );
     }
     let objects = helm.render("template", "rollout.enabled=true,region=us");
     for rule in list(&named(&objects, "Role", "holdfast-rollout")["rules"]) {
@@ -336,6 +347,77 @@ fn flux_and_argo_cd_get_each_object_once() {
 }
 
 #[test]
+fn argo_cd_waits_for_no_pod_before_it_runs_the_hooks() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("argo_cd_waits_for_no_pod_before_it_runs_the_hooks", &why),
+    };
+    let objects = helm.render("template", "rollout.enabled=true");
+    for name in ["holdfast-rollout", "holdfast-claims"] {
+        for kind in ["ServiceAccount", "Role", "RoleBinding", "Job"] {
+            let annotations = &named(&objects, kind, name)["metadata"]["annotations"];
+            assert_eq!(annotations["argocd.argoproj.io/hook"], "Sync", "{kind} {name}");
+            assert_eq!(annotations["argocd.argoproj.io/sync-wave"], "0", "{kind} {name}");
+        }
+    }
+}
+
+#[test]
+fn a_revision_without_nodes_checks_that_none_runs_before_a_rollback() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => {
+            return skip(
+                "a_revision_without_nodes_checks_that_none_runs_before_a_rollback",
+                &why,
+            );
+        }
+    };
+    for (set, argo_cd) in [
+        ("stopped=true", Value::Null),
+        ("restore.node=10", json!("PreSync")),
+        ("recover.node=10,dataDirectory=new", json!("PreSync")),
+        ("load.node=10,load.file=/mnt/input/all.csv", json!("PreSync")),
+    ] {
+        let objects = helm.render("template", set);
+        let job = named(&objects, "Job", "holdfast-stopped");
+        let annotations = &job["metadata"]["annotations"];
+        assert_eq!(annotations["helm.sh/hook"], "pre-rollback", "{set}");
+        assert_eq!(annotations["argocd.argoproj.io/hook"], argo_cd, "{set}");
+        // Before the first sync, neither the service account nor the certificate exists.
+        let pod = &job["spec"]["template"]["spec"];
+        assert!(
+            pod["serviceAccountName"].is_null() && pod["volumes"].is_null(),
+            "{pod}"
+        );
+    }
+}
+
+#[test]
+fn the_chart_has_no_symbolic_link_because_flux_would_drop_it() {
+    let mut directories = vec![std::path::PathBuf::from(CHART)];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap() {
+            let path = entry.unwrap().path();
+            assert!(!path.is_symlink(), "{}", path.display());
+            directories.extend(path.is_dir().then_some(path));
+        }
+    }
+}
+
+#[test]
+fn the_values_in_the_flux_example_can_be_installed() {
+    let helm = match Helm::new(&[]) {
+        Ok(helm) => helm,
+        Err(why) => return skip("the_values_in_the_flux_example_can_be_installed", &why),
+    };
+    let example = include_str!("../../cluster/helm/examples/flux.yaml");
+    let values = helm.write("values.yaml", example.split_once("  values:\n").unwrap().1);
+    let rendered = helm.succeed("helm", &["template", "holdfast", CHART, "--values", &values]);
+    assert!(rendered.stdout.contains("name: holdfast-rollout"));
+}
+
+#[test]
 fn an_issuer_makes_a_new_revision_that_admits_no_unknown_caller() {
     let helm = match Helm::new(&[]) {
         Ok(helm) => helm,
@@ -381,6 +463,7 @@ fn the_values_in_the_manual_can_be_installed_from_a_package() {
     let package = format!("holdfast-{}.tgz", env!("CARGO_PKG_VERSION"));
     let mut args = vec!["template".to_owned(), "holdfast".to_owned(), package];
     args.push("--set=region=eu,monitoring.enabled=true".to_owned());
+    args.push(format!("--values={CHART}/../examples/values.yaml"));
     // Each block adds to those before it.
     let blocks = include_str!("../../docs/kubernetes.md")
         .split("```yaml\n")
@@ -391,5 +474,5 @@ fn the_values_in_the_manual_can_be_installed_from_a_package() {
         let rendered = helm.succeed("helm", &args.iter().map(String::as_str).collect::<Vec<_>>());
         assert!(rendered.stdout.contains("alert: HoldfastNoLeader"));
     }
-    assert!(args.len() > 5, "the page has fewer than two examples");
+    assert!(args.len() > 6, "the page has fewer than two examples");
 }

@@ -4,9 +4,12 @@
 clusterId: ""
 # The directory on each volume that has the data. It changes together with clusterId.
 dataDirectory: data
-# Whether an installation founds the cluster. With `helm template` or Argo CD, every run counts as
-# an installation, so set this to false after the first one.
+# Whether an installation bootstraps the cluster. With `helm template` or Argo CD, every run counts
+# as an installation, so set this to false after the first one.
 init: true
+# Whether each sync of Argo CD runs a job that annotates the data claims, so that Argo CD never
+# deletes them. The job needs a Role. Turn it off only if Argo CD tracks resources by annotation.
+protectClaims: true
 
 # A job that replaces outdated pods one at a time, and removes the members whose pods an upgrade or
 # a rollback takes away. Helm waits for it, so give Helm a --timeout for all pods together.
@@ -23,9 +26,13 @@ restore: {}
 #  node: 10
 #  # The ID of the cluster that made the backups. Default: the newest generation.
 #  cluster: 5f1f8f5e-8a8d-4f5b-9a57-1f2f4a6f7d11
-#  # Default: the place in `backup`.
+#  # The backup location. Default: the one in `backup`.
 #  place: s3://BUCKET/PREFIX
 #  args: [--replace, --to-time, "2026-01-31T14:32:10Z"]
+#  # How long to wait for the jobs that complete the log archive from the old volumes.
+#  wait: 10m
+#  # Restore without those jobs, even if the archive lacks the last acknowledged writes.
+#  acceptDataLoss: false
 # A job that runs `holdfast recover` on the volume of a node that is left.
 recover: {}
 #  node: 20
@@ -81,10 +88,10 @@ tls:
   secret: ""
   # Or an issuer of cert-manager that fills in ca.crt, such as { kind: Issuer, name: holdfast-ca }:
   issuerRef: {}
-  # The authorities that nodes trust instead of that ca.crt: { configMap: NAME } or { secret: NAME }.
+  # The CA certificates that nodes trust instead of that ca.crt: { configMap: NAME } or { secret: NAME }.
   # Add `key` if it is not ca.crt.
   ca: {}
-  # Authorities that count for clients, and never for nodes. It has the same form.
+  # CA certificates that are trusted for clients, and never for nodes. This has the same form.
   clientCa: {}
 
 # With an issuer of tokens, each call needs a certificate or a token. To decide that yourself, set
@@ -164,7 +171,7 @@ initContainers: []
 # need one, too, make it an init container with `restartPolicy: Always`.
 sidecars: []
 jobs:
-  # Of the jobs that found the cluster and that check or roll out an upgrade.
+  # Of the jobs that bootstrap the cluster and that check or roll out an upgrade.
   resources:
     requests: { cpu: 100m, memory: 128Mi }
     limits: { memory: 512Mi }

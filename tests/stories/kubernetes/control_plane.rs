@@ -40,6 +40,8 @@ const CHANGES: [(&str, &str); 9] = [
     (NEW_CLUSTER, "dataDirectory must stay data"),
     ("restore.node=10", "nodes still run"),
 ];
+/// What the bootstrap job prints if the release has claims already.
+const HAS_CLAIMS: &str = "no cluster is bootstrapped: data-holdfast-a-10";
 
 fn serve(helm: &Helm, program: &str, options: &str) -> Process {
     let mut command = helm.command(program);
@@ -202,7 +204,7 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
 
     // An upgrade adds pods, but restarts none: all voters would stop at the same moment.
     apply(&helm, "upgrade", GROWN);
-    assert_eq!(names(&helm, "jobs"), "", "only an installation founds");
+    assert_eq!(names(&helm, "jobs"), "", "only an installation bootstraps");
     let after = pods(&helm, 7).await;
     for pod in &before {
         let same = named(&after, "Pod", text(&pod["metadata"]["name"]));
@@ -224,10 +226,10 @@ async fn an_api_server_accepts_an_installation_and_an_upgrade() {
 
 /// Real nodes without data run beside the API server. Its objects decide what the job sees.
 #[tokio::test]
-async fn no_rollback_founds_a_cluster() {
+async fn no_rollback_bootstraps_a_cluster() {
     let mut machines = match Helm::new(&PROGRAMS) {
         Ok(helm) => Machines::new(helm),
-        Err(why) => return skip("no_rollback_founds_a_cluster", &why),
+        Err(why) => return skip("no_rollback_bootstraps_a_cluster", &why),
     };
     machines.helm.values = ONE_REGION;
     let authority = Authority::new(machines.helm.address, "1d");
@@ -271,15 +273,15 @@ async fn no_rollback_founds_a_cluster() {
         &[upgrade, &pruning],
     ] {
         let log = after(steps);
-        assert!(log.contains("nothing is founded"), "{steps:?}: {log}");
+        assert!(log.contains("no cluster is bootstrapped"), "{steps:?}: {log}");
     }
     // The claims may have data under another `dataDirectory`.
     let log = after(&[uninstall, install]);
-    assert!(log.contains("nothing is founded: data-holdfast-a-10"), "{log}");
+    assert!(log.contains(HAS_CLAIMS), "{log}");
     // So may claims that were copied from another release.
     let relabel = "kubectl label pvc --all --overwrite app.kubernetes.io/instance=old";
     let log = after(&[uninstall, relabel, install]);
-    assert!(log.contains("nothing is founded: data-holdfast-a-10"), "{log}");
+    assert!(log.contains(HAS_CLAIMS), "{log}");
     // No hook can end here, so these upgrades fail in theirs. Helm then prunes revision 2.
     let failing = "failing upgrade --timeout=1s --history-max=2";
     let clear = "kubectl delete pvc,pods --all --force";
@@ -290,7 +292,7 @@ async fn no_rollback_founds_a_cluster() {
     let pruned = [failing, failing, failing, no_job, rollback];
     let log = after(&[&anew[..], &pruned].concat());
     assert!(log.contains("not the first installation"), "{log}");
-    // The nodes are still empty, and a new release without claims founds again.
+    // The nodes are still empty, and a new release without claims bootstraps again.
     let log = after(&anew);
     assert!(log.contains("created cluster"), "{log}");
     // After a failed upgrade, Helm no longer knows that job.

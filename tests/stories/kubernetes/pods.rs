@@ -47,12 +47,12 @@ async fn backed_up() -> Result<Machines, String> {
 }
 
 #[tokio::test]
-async fn nodes_found_a_cluster_join_it_and_return_without_their_volume() {
+async fn nodes_bootstrap_a_cluster_join_it_and_return_without_their_volume() {
     let mut machines = match Helm::new(&[]) {
         Ok(helm) => Machines::new(helm),
         Err(why) => {
             return skip(
-                "nodes_found_a_cluster_join_it_and_return_without_their_volume",
+                "nodes_bootstrap_a_cluster_join_it_and_return_without_their_volume",
                 &why,
             );
         }
@@ -110,7 +110,7 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
             );
         }
     };
-    // Empty pods found no second cluster, not even at a new installation.
+    // Empty pods bootstrap no second cluster, not even at a new installation.
     for id in VOTERS {
         machines.lose(id);
     }
@@ -149,7 +149,13 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
 
     machines.prepare_upgrade(&set);
     for id in [11, 21] {
-        refused(&machines.run_job("members"), 4, &format!("node {id} on"));
+        // The leadership may be moving to a preferred zone, and the job needs a leader.
+        eventually(&format!("the job names node {id}"), async || {
+            let job = machines.run_job("members");
+            assert_ne!(job.code, Some(0), "{}", job.stdout);
+            job.code == Some(4) && job.stderr.contains(&format!("node {id} on"))
+        })
+        .await;
         succeeded(machines.exec(10, &format!("cluster remove {id}")));
     }
     eventually("the pods may go", async || {
@@ -158,9 +164,76 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
     .await;
 }
 
+/// Kills all nodes after a write that none could archive, and deletes the `lost` volumes. Then
+/// renders a restore as Argo CD does.
+async fn restoring_after_a_failed_archive(lost: &[u64]) -> Result<(Machines, String), String> {
+    let mut machines = backed_up().await?;
+    let (mounted, unmounted) = (machines.helm.file("shared"), machines.helm.file("unmounted"));
+    std::fs::rename(&mounted, &unmounted).unwrap();
+    succeeded(machines.exec(10, "account create --id last"));
+    for id in lost {
+        machines.lose(*id);
+    }
+    machines.upgrade(&format!("{FOLDER},stopped=true"));
+    std::fs::rename(&unmounted, &mounted).unwrap();
+    let set = format!("{FOLDER},{NEW_CLUSTER},restore.node=10,restore.wait=1s");
+    machines.install(&set);
+    Ok((machines, set))
+}
+
+async fn start_the_restored_cluster(machines: &mut Machines) {
+    machines.upgrade(&format!("{FOLDER},{NEW_CLUSTER}"));
+    machines.start_all(&VOTERS);
+    machines.has_members(&VOTERS, &[]).await;
+    machines.serves(10).await;
+}
+
+#[tokio::test]
+async fn a_restore_gets_the_last_writes_from_the_old_volumes() {
+    let (mut machines, set) = match restoring_after_a_failed_archive(&[10]).await {
+        Ok(both) => both,
+        Err(why) => return skip("a_restore_gets_the_last_writes_from_the_old_volumes", &why),
+    };
+    // The restored node's own volume is lost, so only the other jobs can help.
+    refused(&machines.run_job("fill"), 4, "may lack its last writes");
+    succeeded(machines.run_job("archive-20"));
+    refused(&machines.run_job("fill"), 4, "may lack its last writes");
+    succeeded(machines.run_job("archive-30"));
+    machines.install(&format!("{set},restore.args={{--replace}}"));
+    let log = succeeded(machines.run_job("fill")).stdout;
+    assert!(log.contains("the end is complete"), "{log}");
+    // A complete archive is left as it is, even after a restored cluster has fenced it.
+    let again = succeeded(machines.run_job("archive-20"));
+    assert!(
+        again.stdout.is_empty() && again.stderr.contains("is complete"),
+        "{}",
+        again.stderr
+    );
+    start_the_restored_cluster(&mut machines).await;
+    succeeded(machines.exec(10, "account get last"));
+}
+
+#[tokio::test]
+async fn a_restore_without_the_last_writes_needs_the_operators_consent() {
+    let (mut machines, set) = match restoring_after_a_failed_archive(&VOTERS).await {
+        Ok(both) => both,
+        Err(why) => {
+            return skip(
+                "a_restore_without_the_last_writes_needs_the_operators_consent",
+                &why,
+            );
+        }
+    };
+    refused(&machines.run_job("fill"), 4, "restore.acceptDataLoss");
+    machines.install(&format!("{set},restore.acceptDataLoss=true"));
+    succeeded(machines.run_job("fill"));
+    start_the_restored_cluster(&mut machines).await;
+    refused(&machines.exec(10, "account get last"), 3, "ACCOUNT_NOT_FOUND");
+}
+
 /// A pod on a busy machine accepts connections long before it answers them.
 #[test]
-fn the_founding_outlasts_a_silent_handshake() {
+fn the_bootstrap_outlasts_a_silent_handshake() {
     let folder = tempfile::tempdir().unwrap();
     let holdfast = |line: &str| -> CommandOutput {
         let mut command = std::process::Command::new(binary());

@@ -26,7 +26,7 @@ pub(super) fn clippy(runner: &mut Runner) -> Result<(), Stop> {
 }
 
 pub(super) fn scripts(runner: &mut Runner) -> Result<(), Stop> {
-    let script = "shellcheck .ci/run .cargo/rustc-wrapper tests/pods/*.sh tests/released/*.sh xtask/src/release/*.sh && actionlint";
+    let script = "shellcheck .ci/run .cargo/rustc-wrapper cluster/helm/holdfast/scripts/*.sh tests/pods/*.sh tests/pods/chapters/*.sh tests/released/*.sh xtask/src/release/*.sh && actionlint";
     Ok(runner.run(
         Command::new("sh")
             .args(["-c", script])

@@ -42,7 +42,7 @@ static TOOLS: &[Tool] = &[
     ("clients-short clients e2e release:libraries promise", Debian("default-jdk-headless"), "type javac"),
     ("clients-short clients e2e release:libraries promise", Debian("maven"), "type mvn"),
     ("image pods release:image", Debian("mmdebstrap podman runc"), "type mmdebstrap podman runc"),
-    ("pods", Debian("catatonit nftables"), "type catatonit nft"),
+    ("pods", Debian("catatonit nftables python3"), "type catatonit nft python3"),
     ("promise", Debian("rsync"), "type rsync"),
     ("costs", Debian("valgrind"), "type valgrind vgdb"),
     ("scripts", Debian("shellcheck"), "type shellcheck"),
@@ -54,7 +54,7 @@ static TOOLS: &[Tool] = &[
     ("deny", CondaForge("cargo-deny", "cargo-deny"), "type cargo-deny"),
     ("clients-short clients e2e release:libraries promise", CondaForge("nodejs", "node npm npx"), "type npm && node --version | grep -E '^v[2-9][0-9]'"),
     // From 1.21 on, Go fetches the toolchain that a module asks for.
-    ("clients-short e2e-short clients e2e porcupine", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
+    ("clients-short e2e-short clients e2e porcupine pods", CondaForge("go-nocgo", "go gofmt"), "go env GOTOOLCHAIN | grep ."),
     ("e2e", CondaForge("seaweedfs", "weed"), "type weed"),
     ("e2e-short e2e release:chart promise", CondaForge("kubernetes-helm", "helm"), "type helm"),
     ("e2e-short e2e", CondaForge("kubernetes-client", "kubectl"), "type kubectl"),

@@ -1,6 +1,6 @@
 {{/*
 Takes the root context and the layout. Compares the layout with what the release has in Kubernetes,
-and refuses changes that would part nodes from their data. `helm template` sees nothing there.
+and refuses changes that would separate nodes from their data. `helm template` sees nothing there.
 Gives JSON:
 
   removesPods   whether the same cluster goes on with fewer of its pods

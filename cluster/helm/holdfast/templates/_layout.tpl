@@ -3,13 +3,13 @@ The nodes of all regions, as JSON. Every other template reads this, so each begi
 
   region, domain   those of this release
   nodes            each with id, host, role, zone, region, group and claim
-  voters           those of them that create the cluster
+  voters           those of them that bootstrap the cluster
   local            those of them that belong to this release
   fill             the values of restore, recover or load, if one of them is set
   stopped          whether no node may run
   rollsOut         whether a job removes members and replaces pods
   dataDir          the data directory in a pod
-  backupPlace      the place of backups, if there is one
+  backupPlace      the backup location, if there is one
 */}}
 {{- define "holdfast.layout" -}}
 {{- $regions := .Values.regions -}}
@@ -61,6 +61,21 @@ list is empty.
 */}}
 {{- define "holdfast.helmRunsHooks" -}}
 {{- if or .Release.IsUpgrade (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "") }}yes{{ end -}}
+{{- end -}}
+
+{{/*
+The annotations that make Argo CD run a hook together with the other objects. If a sync has a second
+phase or wave, Argo CD waits until the first one is healthy. A broken pod or a failed CronJob would
+then block the rollout, and the sync would never end.
+*/}}
+{{- define "holdfast.syncHook" -}}
+argocd.argoproj.io/hook: Sync
+argocd.argoproj.io/sync-wave: "0"
+{{- end -}}
+
+{{/* Takes a duration such as 10m. Gives its seconds. */}}
+{{- define "holdfast.seconds" -}}
+{{- mul (regexFind "[0-9]+" .) (get (dict "s" 1 "m" 60 "h" 3600) (trunc -1 .)) -}}
 {{- end -}}
 
 {{/* The labels of all pods of this release. */}}

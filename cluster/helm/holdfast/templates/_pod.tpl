@@ -180,10 +180,10 @@ Takes the root context, the layout and a job. Gives the spec of a Job that runs 
 
   args              its arguments
   account           the service account with which it calls Kubernetes
-  command           what runs instead of the program
+  script            a shell script that runs instead, and gets the program's name as $0
   sources           further sources of /etc/holdfast
   input, env        the source of a volume at /mnt/input, and further variables
-  retries           how often it is repeated after a failure; default 0
+  retries           how often it is retried after a failure; default 0
   node, configMap   the node whose settings it gets, and where they are
   data, group       the source of its volume named data, and the group whose zone and resources it gets
 */}}
@@ -206,8 +206,8 @@ template:
     {{- include "holdfast.pod" (list $root false $job.account ($job.group).zone) | nindent 4 }}
     containers:
       - name: holdfast
-        {{- with $job.command }}
-        command: {{ toJson . }}
+        {{- with $job.script }}
+        command: {{ list "/bin/sh" "-c" . "holdfast" | toJson }}
         {{- end }}
         args: {{ toJson $job.args }}
         resources: {{- toYaml $resources | nindent 10 }}
@@ -226,4 +226,18 @@ template:
       - name: data
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- end -}}
+
+{{/*
+The same for a script that needs no other object of the release, and so can run before they exist.
+It gets no volumes, variables or init containers.
+*/}}
+{{- define "holdfast.standaloneJob" -}}
+{{- $spec := include "holdfast.job" . | fromYaml -}}
+{{- $pod := omit $spec.template.spec "volumes" "initContainers" -}}
+{{- if not (last .).account }}{{ $pod = omit $pod "serviceAccountName" }}{{ end -}}
+{{- $_ := set $pod "containers" (list (omit (first $pod.containers) "volumeMounts" "envFrom" "env")) -}}
+{{- $_ := set $spec.template "spec" $pod -}}
+{{- /* Argo CD has no timeout for a pod that cannot start. */ -}}
+{{- toYaml (set $spec "activeDeadlineSeconds" 600) -}}
 {{- end -}}

@@ -55,7 +55,7 @@
   {{- fail "set only one of backup.bucket and backup.claim" -}}
 {{- end -}}
 {{- if and (or $values.backup.keySecret ($values.backup.verify).schedule $values.config.backup) (not (or $values.backup.bucket $values.backup.claim)) -}}
-  {{- fail "there are settings for backups, but no place: set backup.bucket or backup.claim" -}}
+  {{- fail "there are settings for backups, but no backup location: set backup.bucket or backup.claim" -}}
 {{- end -}}
 {{- if and $values.monitoring.enabled (dig "tls" "metrics" false $values.config) -}}
   {{- fail "the PodMonitor of monitoring.enabled has no certificate, so it cannot be used with config.tls.metrics" -}}
@@ -121,7 +121,7 @@
 {{- end -}}
 {{- with $values.restore -}}
   {{- if not (or .place $layout.backupPlace) -}}
-    {{- fail "restore needs a place: set backup.bucket, backup.claim or restore.place" -}}
+    {{- fail "restore needs a backup location: set backup.bucket, backup.claim or restore.place" -}}
   {{- else if eq (lower (.cluster | default "")) (lower $values.clusterId) -}}
     {{- fail "a restored cluster needs a new clusterId: make one with `uuidgen`" -}}
   {{- end -}}

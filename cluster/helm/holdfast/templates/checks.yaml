@@ -7,6 +7,27 @@
 {{- $jobs := dict "members" (dict "args" $members "hook" (ternary "pre-upgrade,pre-rollback" "pre-rollback" $changes.removesPods)) }}
 {{- /* The rollout's first run removes these members. Only a rollback's clusterId is left to check. */}}
 {{- if $layout.rollsOut }}{{ $_ := set $jobs "members" (dict "args" $members "hook" "pre-rollback" "weight" "3") }}{{ end }}
+{{- if $layout.stopped }}
+{{- /* The job below checks a rollback instead. It needs the opposite: that no node answers. */}}
+{{- $jobs = ternary (dict "members" (dict "args" $members "hook" "pre-upgrade")) dict $changes.removesPods }}
+{{- $service := printf "%s-nodes.%s.svc" .Release.Name .Release.Namespace }}
+{{- $job := dict "script" (.Files.Get "scripts/refuse-running-nodes.sh") "args" (list $service) }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ .Release.Name }}-stopped
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+    {{- if $layout.fill }}
+    # Argo CD renders without `lookup`, and a rollback is an ordinary sync there.
+    argocd.argoproj.io/hook: PreSync
+    {{- end }}
+spec: {{- include "holdfast.standaloneJob" (list . $layout $job) | nindent 2 }}
+{{- end }}
 {{- if .Release.IsUpgrade }}
 {{- $node := first $layout.local }}
 {{- /* No group has a dot in its name. */}}

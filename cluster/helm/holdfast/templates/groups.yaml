@@ -31,7 +31,7 @@ spec:
   replicas: {{ ternary 0 $count $layout.stopped }}
   ordinals:
     start: {{ int $group.firstId }}
-  # Founders wait for each other, so none of them is ready before all have started.
+  # The initial voters wait for each other, so none is ready before all have started.
   podManagementPolicy: Parallel
   # Rolling updates ignore disruption budgets, and would restart a pod of every group at once.
   updateStrategy:

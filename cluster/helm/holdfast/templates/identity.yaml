@@ -17,7 +17,7 @@ metadata:
 spec:
   secretName: {{ .Release.Name }}-tls
   issuerRef: {{- toYaml .Values.tls.issuerRef | nindent 4 }}
-  # This leaves weeks to mend a failed renewal before the nodes raise an alarm.
+  # This leaves weeks to fix a failed renewal before the nodes raise an alarm.
   duration: 2160h
   renewBefore: 1080h
   privateKey: { algorithm: ECDSA, size: 256, encoding: PKCS8, rotationPolicy: Always }

@@ -1,11 +1,8 @@
 {{- if .Values.monitoring.enabled }}
 {{- $layout := include "holdfast.layout" . | fromJson }}
 {{- $labels := merge (include "holdfast.labels" . | fromYaml) .Values.monitoring.labels }}
-{{- /* alerts.yml is a link to cluster/alerts.yml. `helm package` stores its content. */}}
+{{- /* cluster/alerts.yml links to this file, and not the reverse, because Flux drops links. */}}
 {{- $alerts := .Files.Get "alerts.yml" | fromYaml }}
-{{- if not $alerts.groups }}
-  {{- fail "the chart's alerts.yml has no rules: copy the chart with `helm package`, which follows this link" }}
-{{- end }}
 {{- /* If the leader may be in another region, this region's Prometheus cannot tell that there is none. */}}
 {{- $elsewhere := false }}
 {{- range $layout.nodes }}

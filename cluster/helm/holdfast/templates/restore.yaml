@@ -34,7 +34,12 @@ metadata:
 spec: {{- include "holdfast.claim" (list $ $group) | nindent 2 }}
 {{- end }}
 {{- end }}
+{{- $script := "" }}
+{{- with include "holdfast.archiving" (list $ $layout) | fromJson }}
+  {{- $script = printf "%s\nrequire_complete_archive %d\nexec \"$0\" \"$@\"" .script (int .waitSeconds) }}
+{{- end }}
 {{- $spec := include "holdfast.job" (list $ $layout (dict
+  "script" $script
   "args" (concat $args (list "--config" "/etc/holdfast/node.toml") ($task.args | default list))
   "node" $node
   "group" $group
@@ -46,8 +51,8 @@ spec: {{- include "holdfast.claim" (list $ $group) | nindent 2 }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- /* A Job cannot be changed, so other values make another one. */}}
-  name: {{ $.Release.Name }}-fill-{{ print $spec (include "holdfast.config" (list $ $layout $node)) | sha256sum | trunc 7 }}
+  {{- /* A Job is immutable, so other values create another one. */}}
+  name: {{ $.Release.Name }}-fill-{{ print $spec (include "holdfast.config" (list $ $layout $node)) ($task.wait | default "") | sha256sum | trunc 7 }}
   labels: {{- include "holdfast.labels" $ | nindent 4 }}
     app.kubernetes.io/component: restore
 spec: {{- $spec | nindent 2 }}

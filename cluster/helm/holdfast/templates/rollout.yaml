@@ -25,10 +25,10 @@ That has a step for each pod, one for the job's start, and one for the last pod'
 waits, and then gets five minutes for its calls. Removals are quick, and need no steps of their own.
 The upper limit keeps a huge wait from overflowing in Kubernetes.
 */}}
-{{- $waitSeconds := mul (regexFind "[0-9]+" $wait) (get (dict "s" 1 "m" 60 "h" 3600) (trunc -1 $wait)) }}
+{{- $waitSeconds := include "holdfast.seconds" $wait }}
 {{- $deadlineSeconds := mul (add (len $pods) 2) (add $waitSeconds 300) | min 2147483647 }}
 {{- $hooks := "post-upgrade,post-rollback" }}
-{{- /* Otherwise the founding waits for another region, or for a command. */}}
+{{- /* Otherwise the bootstrap waits for another region, or for a command. */}}
 {{- if and .Values.init (eq (len .Values.regions) 1) }}{{ $hooks = printf "post-install,%s" $hooks }}{{ end }}
 {{- $labels := include "holdfast.labels" . | fromYaml }}
 {{- $uid := dict "fieldRef" (dict "fieldPath" "metadata.labels['batch.kubernetes.io/controller-uid']") }}
@@ -40,7 +40,7 @@ The upper limit keeps a huge wait from overflowing in Kubernetes.
 {{- $preparing := printf "%s.preparing" .Release.Name }}
 {{- $option := dict "configMapKeyRef" (dict "name" $preparing "key" "option" "optional" true) }}
 {{- $_ := set $job "env" (append $job.env (dict "name" "ROLLOUT_OPTION" "valueFrom" $option)) }}
-{{- $_ := set $job "command" (list "/bin/sh" "-c" `exec "$0" "$@" $ROLLOUT_OPTION` "holdfast") }}
+{{- $_ := set $job "script" `exec "$0" "$@" $ROLLOUT_OPTION` }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -55,7 +55,7 @@ data:
   option: --prepare
 {{- end }}
 {{- $hook := dict "helm.sh/hook" $hooks "helm.sh/hook-weight" "1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded,hook-failed" }}
-{{- $metadata := dict "name" $name "labels" $labels "annotations" $hook | toYaml | nindent 2 }}
+{{- $metadata := dict "name" $name "labels" $labels "annotations" (include "holdfast.syncHook" . | fromYaml | merge $hook) | toYaml | nindent 2 }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -84,7 +84,7 @@ kind: Job
 metadata:
   name: {{ $name }}
   labels: {{- toYaml $labels | nindent 4 }}
-  annotations:
+  annotations: {{- include "holdfast.syncHook" . | nindent 4 }}
     helm.sh/hook: {{ $hooks }}
     # After the check of the settings, because a removal cannot be undone.
     helm.sh/hook-weight: "2"

@@ -4,7 +4,7 @@
 {{- if and (.Values.backup.verify).schedule (eq $voter.region $layout.region) }}
 {{- $group := dig $layout.region "groups" $voter.group dict .Values.regions }}
 {{- $args := list "backup" "verify" $layout.backupPlace "--cluster" .Values.clusterId "--temp-dir" "/var/lib/holdfast" }}
-{{- with ternary (dig "backup" "key_file" "" .Values.config) "/etc/holdfast/backup.key" (empty .Values.backup.keySecret) }}
+{{- with include "holdfast.backupKeyFile" . }}
   {{- $args = concat $args (list "--key-file" .) }}
 {{- end }}
 {{- $claim := include "holdfast.claim" (list . $group) | fromYaml }}
