@@ -51,7 +51,12 @@ spec:
       annotations:
         # A node reads its settings at the start, so other settings must make another revision.
         holdfast/settings: {{ sha256sum $config | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
+        {{- /* With label tracking, Argo CD would prune all pods once their StatefulSets orphan them. */}}
+        {{- if not (include "holdfast.helmRunsHooks" .) }}
+          {{- $annotations = merge $annotations (dict "argocd.argoproj.io/sync-options" "Prune=false") }}
+        {{- end }}
+        {{- with $annotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "holdfast.pod" (list . true "" $group.zone) | nindent 6 }}
       terminationGracePeriodSeconds: 60
