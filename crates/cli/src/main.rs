@@ -77,16 +77,16 @@ enum Command {
     /// Declare the purposes to which people can consent.
     #[command(subcommand)]
     Purpose(Box<commands::purpose::Purpose>),
-    /// Set and try the rules that delete old data.
+    /// Set and preview the retention rules, which delete old data.
     #[command(subcommand)]
     Retention(Box<commands::retention::Retention>),
-    /// Get and verify signed receipts of erasures.
+    /// Get and verify signed erasure receipts (GDPR).
     #[command(subcommand)]
     Receipt(Box<commands::receipt::Receipt>),
-    /// List, register and remove the consumers of changes that receipts name.
+    /// Manage the change feed consumers that erasure receipts track.
     #[command(subcommand)]
     Consumer(Box<commands::consumer::Consumer>),
-    /// Create the root key, and rotate the keys that seal secrets.
+    /// Create the root key, and rotate the keys that encrypt secrets at rest.
     #[command(subcommand)]
     Key(Box<commands::key::Key>),
     /// Show the cluster and change its membership.
@@ -96,7 +96,7 @@ enum Command {
     /// Create and delete realms, and show and change their rules.
     #[command(subcommand)]
     Realm(commands::realm::Realm),
-    /// Show and change who may do what, and show who has done what.
+    /// Manage roles (RBAC), and show the audit log.
     #[command(subcommand)]
     Access(Box<commands::access::Access>),
     /// Create and revoke certificates of nodes and clients.

@@ -13,7 +13,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 use crate::terminal::progress::{self, is_visible, thousands};
 
-/// Measure the cluster under load.
+/// Benchmark the cluster.
 ///
 /// Creates accounts in the realm, with ids that begin with `bench-`, and does not delete them. Do
 /// not run it against a production cluster. The same options repeat the same operations on the same
@@ -22,8 +22,8 @@ use crate::terminal::progress::{self, is_visible, thousands};
 pub(crate) struct Bench {
     #[command(flatten)]
     options: Options,
-    /// Threads that run the clients. One is enough as long as the result says that it had CPU time
-    /// to spare, and is cheaper than two because no work moves between threads.
+    /// Threads that run the clients. One is enough while the result reports spare CPU time, and is
+    /// cheaper than two because no work moves between threads.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
     /// Connections to each node, shared by all clients.

@@ -28,58 +28,60 @@ pub(crate) enum Collection {
 /// Declare a collection, or change its rules. Rules that are not named stay as they are.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// Its name: lower-case letters, digits, _ and -.
+    /// Name of the collection: lower-case letters, digits, _ and -.
     name: String,
-    /// The roles that may read it [at first: application,login].
+    /// The roles that may read the collection [initially: application,login].
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = role)]
     read_roles: Vec<v1::Role>,
-    /// The roles that may write it [at first: application,login].
+    /// The roles that may write to the collection [initially: application,login].
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = role)]
     write_roles: Vec<v1::Role>,
-    /// Only these callers may use it, besides operators. `*`: all that have one of the roles.
+    /// Only these callers may use the collection, besides operators. `*`: all that have one of the
+    /// roles.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     callers: Vec<String>,
-    /// The largest value [at first: 65536].
+    /// Maximum size of a value [initially: 65536].
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
     value_bytes_max: Option<u32>,
-    /// The most items of one account, or of the realm [at first: 10000, or 1000000000].
+    /// Maximum number of items per account, or for the realm [initially: 10000, or 1000000000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     items_max: Option<u64>,
     /// Items without an expiry of their own expire after this time, such as 30d. 0s: never. For
     /// sessions, this is the idle timeout.
     #[arg(long, visible_alias = "idle-timeout", value_name = "TIME", value_parser = duration_with_unit)]
     default_ttl: Option<Duration>,
-    /// Whether its changes enter the feed and the history, with their keys.
+    /// Whether changes of items appear in the change feed and the history, with their keys.
     #[arg(long, value_name = "BOOL")]
     feed: Option<bool>,
-    /// What a merge does with the items of the merged account [at first: move].
+    /// What a merge does with the items of the merged account [initially: move].
     #[arg(long, value_enum)]
     on_merge: Option<OnMerge>,
-    /// Whether it may let someone into the account, as tokens do. The export for a person then
-    /// leaves it out [at first: true with --callers, or if only login may read it].
+    /// Whether the items are login secrets, such as tokens. A personal data export then omits them
+    /// [initially: true with --callers, or if only login may read them].
     #[arg(long, value_name = "BOOL")]
     secret: Option<bool>,
     /// Whether a key belongs to at most one account, so that `item lookup` finds it. This can be
-    /// chosen only when the collection is declared [at first: false].
+    /// chosen only when the collection is declared [initially: false].
     #[arg(long, value_name = "BOOL")]
     unique_keys: Option<bool>,
-    /// Its items are sessions, which end with a ban or a new password. This needs --default-ttl,
-    /// and can be chosen only when the collection is declared.
+    /// The items are sessions, which end with a restriction or a new password. This needs
+    /// --default-ttl, and can be chosen only when the collection is declared.
     #[arg(long)]
     sessions: bool,
-    /// Whose items it has. This can be chosen only when the collection is declared [at first:
+    /// Who owns the items. This can be chosen only when the collection is declared [initially:
     /// account].
     #[arg(long, value_enum)]
     owner: Option<Owner>,
-    /// The longest lifetime that a write may give an item of the realm. 0s: --default-ttl, or any
-    /// with --no-personal-data. For sessions, this is the absolute timeout, and 0s means none.
+    /// Maximum TTL of a realm-owned item. 0s: --default-ttl, or unlimited with --no-personal-data.
+    /// For sessions, this is the absolute timeout, and 0s means none.
     #[arg(long, visible_alias = "absolute-timeout", value_name = "TIME", value_parser = duration_with_unit)]
     ttl_max: Option<Duration>,
     /// Whether a login at --items-max ends the account's oldest session. That limit must be at most
-    /// 32 [at first: false].
+    /// 32 [initially: false].
     #[arg(long, value_name = "BOOL")]
     evict_oldest: Option<bool>,
-    /// Declares that no item of the realm's collection is about a person, so none has to expire.
+    /// Declare that the items of this realm-owned collection are not personal data, so they need
+    /// not expire.
     #[arg(long, value_name = "BOOL")]
     no_personal_data: Option<bool>,
     #[command(flatten)]
@@ -89,29 +91,29 @@ pub(crate) struct Set {
 /// What a merge does with the items of the merged account.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum OnMerge {
-    /// The survivor gets those whose keys it lacks.
+    /// Move the items to the survivor, except for keys that it already has.
     Move,
-    /// They come back if the merge is undone, and are deleted when it is final.
+    /// Hide the items. They return if the merge is undone, and are deleted once it is final.
     SetAside,
-    /// They are deleted at once.
+    /// Delete the items immediately.
     Delete,
 }
 
-/// Whose items a collection has.
+/// Who owns the items of a collection.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Owner {
     /// Each item belongs to an account.
     Account,
-    /// The items have no account. Commands take `-` in its place.
+    /// The items belong to the realm. Commands take `-` in place of the account.
     Realm,
 }
 
 /// Remove a collection from the realm's rules.
 ///
-/// Its items stay until they expire or their accounts are purged. Declare it again to reach them.
+/// Its items stay until they expire or their accounts are purged. Declare it again to access them.
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Its name.
+    /// Name of the collection.
     name: String,
     #[command(flatten)]
     why: Why,

@@ -17,9 +17,11 @@ pub(crate) enum Consent {
     /// Record that a person consents to a purpose. The account gets a key for it.
     #[command(mut_arg("text_version", |option| option.required(true)))]
     Grant(Decision),
-    /// Record that a person does not consent, and destroy the keys of the purpose.
+    /// Record that a person withdraws consent, and destroy their keys for the purpose
+    /// (crypto-shredding).
     ///
-    /// What services have encrypted with them can never be read again, even after a new grant.
+    /// Data that services have encrypted with these keys can never be read again, even after a new
+    /// grant.
     Withdraw(Decision),
     List(List),
     Key(Key),
@@ -41,7 +43,7 @@ pub(crate) struct Decision {
     change: Change,
 }
 
-/// List the decisions of an account, oldest first.
+/// List the consent decisions of an account, oldest first.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Id of the account.

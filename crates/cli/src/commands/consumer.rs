@@ -9,30 +9,30 @@ use crate::terminal::args::{Freshness, Global, Why, token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// List, register and remove the consumers of changes that receipts name.
+/// Manage the change feed consumers that erasure receipts track.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Consumer {
-    /// List the registered consumers, and how far each has stored the changes.
+    /// List the registered consumers, and how far each has acknowledged the changes.
     List(Freshness),
     Register(Register),
     Remove(Remove),
 }
 
-/// Register a consumer before it runs, so that receipts name it as pending.
+/// Register a consumer before it runs, so that erasure receipts list it as pending.
 ///
-/// `holdfast watch --acknowledge` registers its consumer by itself.
+/// `holdfast watch --acknowledge` registers its consumer automatically.
 #[derive(Debug, Args)]
 pub(crate) struct Register {
-    /// Its name: lower-case letters, digits, _ and -.
+    /// Name of the consumer: lower-case letters, digits, _ and -.
     name: String,
 }
 
-/// Remove a consumer whose copy is deleted, so that receipts no longer name it.
+/// Remove a consumer whose copy of the data is deleted, so that erasure receipts no longer list it.
 ///
 /// If it still runs, it registers again.
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Its name.
+    /// Name of the consumer.
     name: String,
     #[command(flatten)]
     why: Why,

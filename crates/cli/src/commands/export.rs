@@ -40,9 +40,9 @@ const PAUSE: Duration = Duration::from_secs(60);
 
 /// Export all accounts as JSON Lines, CSV or Parquet.
 ///
-/// The accounts are consistent with each other, as of one position in the change log. CSV and
-/// Parquet are for analysis. They have only the chosen columns, so an import cannot restore
-/// everything from them. For backups, use `holdfast backup`. For items, `holdfast item export`.
+/// The export is a consistent snapshot, as of one position in the change log. CSV and Parquet are
+/// for analysis. They have only the chosen columns, so an import cannot restore everything from
+/// them. For backups, use `holdfast backup`. For items, use `holdfast item export`.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// File to write (`-`: standard output, the default). It appears only when it is complete, and
@@ -77,7 +77,7 @@ pub(crate) struct Export {
     #[arg(long, conflicts_with = "state")]
     restorable: bool,
     /// Include credentials, the last logins, consents and their keys. This needs the JSON format
-    /// and the role `mover`. Keep the file secret: it contains password hashes and second factors.
+    /// and the role `mover`. Keep the file secret: it contains password hashes and MFA secrets.
     #[arg(long)]
     credentials: bool,
     /// Hide the progress display.

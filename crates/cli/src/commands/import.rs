@@ -75,13 +75,13 @@ pub(crate) struct Import {
     /// per line, `item` is the number of the account.
     #[arg(long, value_name = "FILE")]
     rejects: Option<PathBuf>,
-    /// Read and check the whole file, and report what the import would do, but write nothing to the
-    /// cluster. It reads the accounts that the lines name, and counts what they would lose.
-    /// Identifiers that other accounts have are not noticed.
+    /// Validate the whole file, and report what the import would do, but write nothing to the
+    /// cluster. It reads the existing accounts, and counts the data that they would lose. It does
+    /// not detect identifiers that other accounts already have.
     #[arg(long, conflicts_with = "import_id")]
     dry_run: bool,
     /// Write a new mapping file for --mapping. It has each column or JSON path, its guessed
-    /// meaning, and counts of what would follow, but no values.
+    /// meaning, and counts of the effects, but no values.
     #[arg(long, value_name = "FILE", requires_all = ["dry_run", "from"], help_heading = "Files of other programs")]
     write_mapping: Option<PathBuf>,
     /// Hide the progress bar. It is shown only if standard error is a terminal.

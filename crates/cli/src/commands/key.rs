@@ -13,13 +13,13 @@ use crate::terminal::args::{Global, Why, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Create the root key, and rotate the keys that seal secrets.
+/// Create the root key, and rotate the keys that encrypt secrets at rest.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
     Create(Create),
     Rotate(Rotate),
     GiveUpSecrets(GiveUpSecrets),
-    /// Show whether secrets are sealed, and which members have opened the keys.
+    /// Show whether secrets are encrypted, and which members have unwrapped the keys.
     Status,
 }
 
@@ -36,33 +36,35 @@ pub(crate) struct Create {
     add_version: bool,
 }
 
-/// Wrap the cluster's keys with the newest root key, and seal all secrets with a new data key.
+/// Wrap the cluster's keys with the newest root key, and re-encrypt all secrets with a new data
+/// key.
 ///
-/// Nothing changes until all members have opened the new keys. The command waits for the end. It
-/// ends with exit code 5 if that takes longer than --timeout, and the cluster goes on. Keep earlier
-/// versions of the root key as long as backups need them.
+/// Nothing changes until all members have unwrapped the new keys. The command waits until the
+/// rotation is complete. It exits with code 5 if that takes longer than --timeout, but the rotation
+/// continues. Keep earlier versions of the root key as long as backups need them.
 #[derive(Debug, Args)]
 pub(crate) struct Rotate {
-    /// Only wrap the keys again, and keep the data key.
+    /// Only re-wrap the keys, and keep the data key.
     #[arg(long)]
     root_only: bool,
-    /// Go on although the new source lacks the present root key. Only running nodes can do that.
+    /// Continue although the new key source lacks the current root key. This works only while the
+    /// nodes still have the keys in memory.
     #[arg(long)]
     root_key_lost: bool,
     /// Also replace the key that signs receipts. Earlier receipts verify with the earlier key.
     #[arg(long)]
     receipt_key: bool,
-    /// Only start the rotation.
+    /// Start the rotation, but do not wait for it.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
     why: Why,
 }
 
-/// Delete all credentials, codes, items and consents, because their root key is lost for good.
+/// Delete all credentials, codes, items and consents, because their root key is permanently lost.
 ///
 /// This cannot be undone. The accounts stay. Each one that loses credentials or items gets the
-/// restriction `secrets_lost`, so that no login gets past a lost factor. First make a backup, in
+/// restriction `secrets_lost`, so that no login bypasses a lost MFA factor. First make a backup, in
 /// case the key is found, and give all nodes a new root key. The cluster refuses while any member
 /// may still have the keys.
 #[derive(Debug, Args)]

@@ -18,7 +18,7 @@ use crate::terminal::args::Global;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::Format;
 
-/// Make the first node of a new cluster from a file of accounts.
+/// Bulk-load a file of accounts into the first node of a new cluster, offline.
 ///
 /// This reads the same files as `import`, and gives the same accounts and rejected lines. It is
 /// much faster, because it sorts the rows on all cores and needs no running cluster.
@@ -59,7 +59,7 @@ enum Repeated {
     /// Reject the line.
     #[default]
     Create,
-    /// Replace the account by the line.
+    /// Replace the account with the line.
     Upsert,
     /// Leave the account unchanged.
     Skip,

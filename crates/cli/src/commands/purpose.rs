@@ -20,9 +20,9 @@ pub(crate) enum Purpose {
 /// Declare a purpose, or change who may read its keys.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// Its name: lower-case letters, digits, _ and -.
+    /// Name of the purpose: lower-case letters, digits, _ and -.
     name: String,
-    /// The callers that may read its keys, besides operators [at first: none].
+    /// The callers that may read its keys, besides operators [initially: none].
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = not_empty)]
     callers: Vec<String>,
     /// Only operators may read its keys.
@@ -34,11 +34,11 @@ pub(crate) struct Set {
 
 /// Remove a purpose from the realm's rules.
 ///
-/// Its keys are no longer given out. They stay until consent is withdrawn or their accounts are
-/// purged. Declare it again to reach them.
+/// Its keys are no longer returned. They stay until consent is withdrawn or their accounts are
+/// purged. Declare the purpose again to access them.
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Its name.
+    /// Name of the purpose.
     name: String,
     #[command(flatten)]
     why: Why,

@@ -15,7 +15,7 @@ use crate::terminal::args::{Freshness, Global, not_empty, token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Get and verify signed receipts of erasures.
+/// Get and verify signed erasure receipts (GDPR).
 #[derive(Debug, Subcommand)]
 pub(crate) enum Receipt {
     Get(Get),
@@ -28,7 +28,7 @@ pub(crate) enum Receipt {
     Verify(Verify),
 }
 
-/// Print a signed statement of how far the erasure of a purged account or realm has come.
+/// Print a signed receipt of the progress of a purged account's or realm's erasure.
 ///
 /// Store the output as it is, such as with `> receipt.txt`. Any change breaks the signature.
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ pub(crate) struct Get {
     /// Id of the account.
     #[arg(required_unless_present = "whole_realm")]
     account: Option<String>,
-    /// The receipt for the purged realm that --realm names.
+    /// Get the receipt for the purged realm that --realm names.
     #[arg(long, conflicts_with = "account")]
     whole_realm: bool,
     #[command(flatten)]
@@ -50,8 +50,8 @@ pub(crate) struct Get {
 pub(crate) struct Verify {
     /// The receipt (`-`: standard input).
     file: PathBuf,
-    /// What `holdfast receipt key` has printed, or a file with it. Get it from the cluster's
-    /// operators, not with the receipt.
+    /// The public key from `holdfast receipt key`, or a file with it. Get it from the cluster's
+    /// operators, not together with the receipt.
     #[arg(long, value_parser = not_empty)]
     key: String,
 }

@@ -14,7 +14,7 @@ use crate::terminal::args::{Freshness, Global, Why, duration_with_unit, pair};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
-/// Set and try the rules that delete old data.
+/// Set and preview the retention rules, which delete old data.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Retention {
     /// Show the rules of the realm.
@@ -37,12 +37,12 @@ pub(crate) struct Set {
 
 /// List the accounts that the rules would change now. This changes nothing.
 ///
-/// With the options of `set`, it tries the rules as they would be afterwards.
+/// With the options of `set`, it previews the rules as they would be after that change.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     #[command(flatten)]
     rules: Rules,
-    /// Maximum number of accounts to show. 0 shows all. The counts are always of all.
+    /// Maximum number of accounts to show. 0 shows all. The totals always cover all accounts.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: u64,
     #[command(flatten)]
@@ -56,11 +56,11 @@ struct Rules {
     /// the usual grace period. 0s: never.
     #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
     inactive_accounts: Option<Duration>,
-    /// Remove an attribute this long after it was set, such as last_ip=90d. Nothing after the =
-    /// ends the rule. May be repeated.
+    /// Remove an attribute this long after it was set, such as last_ip=90d. An empty value removes
+    /// the rule. May be repeated.
     #[arg(long, value_name = "NAME=TIME", value_parser = attribute)]
     attribute: Vec<(String, Option<Duration>)>,
-    /// The rules change at most this many accounts per day. The first rule needs it.
+    /// The rules change at most this many accounts per day. Required with the first rule.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     accounts_per_day_max: Option<u64>,
     /// At most this many accounts lose attributes per day. --accounts-per-day-max then counts only

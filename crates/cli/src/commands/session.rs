@@ -23,10 +23,10 @@ pub(crate) enum Session {
     List(Of),
     /// End one session of an account. Fails if it has none with this ID.
     End(One),
-    /// End all sessions of an account but one, in all collections. Fails and ends nothing if the
+    /// End all other sessions of an account, in all collections. Fails and ends nothing if the
     /// account has no session with this ID.
     EndOthers(One),
-    /// Show the session of the token on standard input. Fails if it has none.
+    /// Show the session of the token on standard input. Fails if there is no such session.
     Check {
         /// A collection that is declared with --sessions.
         collection: String,

@@ -23,11 +23,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The shortest time between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Show what the cluster is doing: nodes, alarms, rates, durations and slow requests.
+/// Show the cluster's activity: nodes, alarms, request rates, latencies and slow requests.
 ///
 /// The display is updated until you press q. If standard output is not a terminal, or with
-/// `--output json`, it is printed once. Each node also shows it in a browser, at the address of its
-/// metrics.
+/// `--output json`, it is printed once. Each node also serves it as a web console on its metrics
+/// port.
 #[derive(Debug, Args)]
 pub(crate) struct Top {
     /// Time between two updates.

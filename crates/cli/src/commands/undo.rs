@@ -13,13 +13,13 @@ use self::writing::Writing;
 use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::Failure;
 
-/// Take back what a job has changed, and keep everything else.
+/// Revert the changes of one job, and keep all other changes.
 ///
-/// It finds the job's changes and the earlier values in the scheduled backups. A field that someone
-/// else has changed since stays as it is, and is listed. The exit code is then 7. A transaction or
-/// the move of an identifier goes back whole, or all its parts stay. To continue an interrupted
-/// undo, run the same command again. It ends the sessions of each account that loses an identifier
-/// or a credential.
+/// The job's changes and the earlier values are read from the scheduled backups. A field that
+/// someone else has changed since is a conflict: it stays as it is and is listed, and the exit code
+/// is 7. A transaction or the move of an identifier is reverted completely or not at all. To
+/// continue an interrupted undo, run the same command again. Each account that loses an identifier
+/// or a credential is logged out.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("job").required(true).multiple(true))]
 pub(crate) struct Undo {
@@ -37,20 +37,21 @@ pub(crate) struct Undo {
     /// Only the changes of this account. May be repeated.
     #[arg(long, value_name = "ID", group = "job", value_parser = |id: &str| AccountId::of_owner(id))]
     account: Vec<AccountId>,
-    /// A moment before the job began, such as 2026-01-31T14:00:00Z or 14:00, or an age such as 2h.
+    /// A point in time before the job began, such as 2026-01-31T14:00:00Z or 14:00, or an age such
+    /// as 2h.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Millis,
-    /// Only the changes before this moment.
+    /// Only the changes before this point in time.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     until: Option<Millis>,
     /// Also remove or shorten the restrictions that the job has added or extended.
     #[arg(long)]
     lift_restrictions: bool,
-    /// Also bring back credentials, and the items of secret collections.
+    /// Also restore credentials, and the items of secret collections.
     #[arg(long)]
     restore_credentials: bool,
-    /// Accept that the job's changes in this collection stay, because it has no feed. Each such
-    /// collection that is not named is a conflict. May be repeated.
+    /// Accept that the job's changes in this collection cannot be reverted, because it is not in
+    /// the change feed. Any other such collection is a conflict. May be repeated.
     #[arg(long, value_name = "COLLECTION", value_delimiter = ',', value_parser = not_empty)]
     accept_no_feed: Vec<String>,
     /// Memory for the rows of accounts. If they need more, the archived log is read several times.

@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The options of a lasting copy. Its position would move past the changes that are left out here.
 const OF_A_COPY: [&str; 4] = ["to", "cursor_file", "snapshot", "acknowledge"];
 
-/// Follow the changes of accounts: as JSON Lines, in a PostgreSQL table or through NATS.
+/// Stream the changes of accounts (CDC): as JSON Lines, into a PostgreSQL table or to NATS.
 ///
 /// Without `--snapshot`, `--since` or `--from-export`, the first changes are those that happen from
 /// now on. Every change is written at least once; `account_id` and `revision` identify it. A table
@@ -39,20 +39,21 @@ pub(crate) struct Watch {
     /// File to append to (`-`: standard output, the default). Only its owner can read it.
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Write to a server instead: postgres://USER@HOST/DATABASE?table=NAME keeps a table equal to
-    /// the accounts, and nats://HOST/SUBJECT publishes each change to JetStream. With ?erase=true,
-    /// NATS gets a subject for each account, and a purge deletes the person's earlier messages.
+    /// Write to a server instead: postgres://USER@HOST/DATABASE?table=NAME keeps a table in sync
+    /// with the accounts, and nats://HOST/SUBJECT publishes each change to JetStream. With
+    /// ?erase=true, NATS gets a subject for each account, and a purge deletes the person's earlier
+    /// messages.
     #[arg(long, value_name = "URL", conflicts_with = "file")]
     to: Option<String>,
     /// File with the password for `--to`. The URL can contain it, too, and for PostgreSQL the
-    /// variable PGPASSWORD. PGHOST, PGPORT, PGUSER, PGDATABASE, PGSSLMODE and PGSSLROOTCERT say
+    /// variable PGPASSWORD. PGHOST, PGPORT, PGUSER, PGDATABASE, PGSSLMODE and PGSSLROOTCERT supply
     /// what the URL leaves out.
     #[arg(long, value_name = "FILE", requires = "to")]
     password_file: Option<PathBuf>,
-    /// Form of each change [default: json, and cloudevents for NATS].
+    /// Format of each change [default: json, and cloudevents for NATS].
     #[arg(long, value_enum)]
     format: Option<Form>,
-    /// File that keeps the position. If it exists, the command continues there.
+    /// File that stores the stream's position. If it exists, the command resumes there.
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
     /// Begin with all accounts, then follow their changes.
@@ -61,7 +62,7 @@ pub(crate) struct Watch {
     /// Begin at this time, such as 2026-01-31T12:00:00Z, or this long ago, such as 2h.
     #[arg(long, value_name = "TIME", value_parser = since, conflicts_with = "from_export")]
     since: Option<Timestamp>,
-    /// Begin after this export. Reads the position beside it.
+    /// Begin after this export, at the position that is stored beside the file.
     #[arg(long, value_name = "FILE")]
     from_export: Option<PathBuf>,
     /// End before this time, or this long ago. `0s` is now.
@@ -79,7 +80,7 @@ pub(crate) struct Watch {
     /// Add the account to each change, as it is now.
     #[arg(long)]
     accounts: bool,
-    /// Include the changes of items, for the collections that are in the feed.
+    /// Include the changes of items, for the collections that are in the change feed.
     #[arg(long)]
     items: bool,
     /// Only changes of this kind (created, updated, identifiers-changed, identifier-displaced,
@@ -98,16 +99,16 @@ pub(crate) struct Watch {
     /// Name of this consumer in the cluster's metrics and status.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     consumer: Option<String>,
-    /// Register the consumer in the cluster, and tell it how far the destination has stored the
-    /// changes. Receipts of erasures name the consumer from then on, until `holdfast consumer
-    /// remove`. Needs a table, or --cursor-file with a file or NATS.
+    /// Register the consumer in the cluster, and acknowledge the changes that the destination has
+    /// stored. Erasure receipts list the consumer from then on, until `holdfast consumer remove`.
+    /// Needs a table, or --cursor-file with a file or NATS.
     #[arg(long, requires = "consumer")]
     acknowledge: bool,
     #[command(flatten)]
     why: Why,
 }
 
-/// Form of a change.
+/// Format of a change.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Form {
     /// A JSON object.

@@ -99,7 +99,7 @@ pub(crate) struct Global {
     )]
     pub(crate) tls_ca: Option<PathBuf>,
 
-    /// Client certificate (PEM file).
+    /// Client certificate for mTLS (PEM file).
     #[arg(
         long,
         global = true,
@@ -132,7 +132,8 @@ pub(crate) struct Global {
     )]
     pub(crate) tls_server_name: Option<String>,
 
-    /// A file with a bearer token that names the caller. It is read again while the command runs.
+    /// A file with a bearer token (JWT) that identifies the caller. It is reloaded while the
+    /// command runs.
     #[arg(
         long,
         global = true,
@@ -266,8 +267,8 @@ impl Why {
 /// Options of every command that changes an account.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Change {
-    /// UUIDv7 of this request. To learn the result of an earlier attempt, repeat the command with
-    /// the same id. Generated if not given.
+    /// UUIDv7 of this request, which makes it idempotent. To learn the result of an earlier
+    /// attempt, retry the command with the same id. Generated if not given.
     #[arg(long, value_name = "UUID", value_parser = not_empty, help_heading = "Change")]
     request_id: Option<String>,
     #[command(flatten)]
@@ -303,7 +304,7 @@ impl NoSecret {
 /// How fresh a read must be.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Freshness {
-    /// Allow any node to answer, with data at most this old, such as 5s (0s: any age).
+    /// Allow a stale read from any node, with data at most this old, such as 5s (0s: any age).
     #[arg(long, value_name = "AGE", value_parser = duration, help_heading = "Freshness")]
     stale: Option<Duration>,
     /// Read data at least as new as an earlier response: its `consistency_token`, in Base64.

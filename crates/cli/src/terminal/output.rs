@@ -9,7 +9,7 @@ use crate::terminal::exit::{Exit, Failure};
 /// Output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Text for people.
+    /// Human-readable text.
     #[default]
     Human,
     /// One JSON document per line.

@@ -37,12 +37,12 @@ pub struct Config {
     pub limits: LimitsSection,
     /// Raft timeouts.
     pub raft: RaftSection,
-    /// Certificates. Without this section, nothing is encrypted and only loopback addresses are
-    /// allowed.
+    /// TLS certificates and token issuers. Without this section, nothing is encrypted and only
+    /// loopback addresses are allowed.
     pub tls: Option<TlsSection>,
     /// Limits on what callers with few rights may read.
     pub access: AccessSection,
-    /// What the audit log has, and for how long.
+    /// What the audit log records, and how long it is kept.
     pub audit: AuditSection,
     /// Logging.
     pub log: LogSection,
@@ -56,11 +56,11 @@ pub struct Config {
     pub automation: AutomationSection,
     /// Scheduled backups. Without this section there are none.
     pub backup: Option<BackupSection>,
-    /// When erased data leaves the files, and where erasures are recorded.
+    /// When erased data is removed from the files, and where erasures are recorded.
     pub erasure: ErasureSection,
-    /// Where the root key comes from. Without this section, secrets are stored as they are.
+    /// The source of the root key. Without this section, secrets are stored unencrypted.
     pub root_key: Option<RootKeySource>,
-    /// Where it came from before, while the cluster changes to another source.
+    /// The previous source of the root key, while the cluster changes to a new one.
     pub previous_root_key: Option<RootKeySource>,
     /// Allows listening on other addresses than loopback without TLS. Every machine that can reach
     /// the ports can then read and change everything. Default: false.
@@ -76,7 +76,7 @@ impl Config {
         ))
     }
 
-    /// The folder or bucket for the ledger of erasures.
+    /// The backup location (a directory or a bucket) for the erasure ledger.
     pub fn ledger_place(&self) -> Option<&str> {
         let of_backups = self.backup.as_ref().map(|backup| &backup.place);
         of_backups
@@ -101,14 +101,14 @@ impl Config {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ErasureSection {
-    /// A pass over all files begins once an erasure is this old, seconds. At most 86400, which is a
-    /// day and the default.
+    /// Erasure compaction, which rewrites all data files, begins once an erasure is this old,
+    /// seconds. At most 86400, which is a day and the default.
     pub pass_after_s: u64,
-    /// Folder or bucket for the ledger of erasures, in a cluster without `[backup]`. Choose the one
-    /// that has your backups. Default: none, and a restore undoes later erasures.
+    /// Directory or bucket for the erasure ledger, in a cluster without `[backup]`. Use your backup
+    /// location. Default: none, and a restore undoes later erasures.
     pub ledger_place: Option<String>,
-    /// File with the key that encrypts the ledger in `ledger_place`. Choose the one that you give
-    /// to `backup create`. Default: none, and the ledger is not encrypted.
+    /// File with the key that encrypts the ledger in `ledger_place`. Use the key that you give to
+    /// `backup create`. Default: none, and the ledger is not encrypted.
     pub ledger_key_file: Option<PathBuf>,
 }
 
@@ -126,15 +126,16 @@ impl Default for ErasureSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSection {
-    /// This node's number, 1 or higher. Never reused: a machine that lost its data gets a new
-    /// number. No default.
+    /// This node's ID, 1 or higher. Never reused: a machine that lost its data gets a new ID. No
+    /// default.
     pub id: NodeId,
     /// Directory for the data. No other node may use it. Default: `data`.
     pub data_dir: PathBuf,
-    /// The machines that may fail together with this one, such as those of one data centre. Up to
-    /// 63 letters, digits, `-`, `_` and `.`. Default: none.
+    /// This node's failure domain, such as its data centre or availability zone. Up to 63 letters,
+    /// digits, `-`, `_` and `.`. Default: none.
     pub zone: Option<String>,
-    /// The zones that are within a few milliseconds of this one. Named like a zone. Default: none.
+    /// This node's region: a group of zones within a few milliseconds of each other. Same format as
+    /// `zone`. Default: none.
     pub region: Option<String>,
     /// Whether this node is a read replica: a learner that never gets a vote. Default: false.
     pub read_replica: bool,
@@ -163,20 +164,21 @@ pub struct ClusterSection {
     /// The cluster's UUID. It is the same on all nodes and never changes. No default: generate one
     /// with `uuidgen` when you plan the cluster.
     pub id: Uuid,
-    /// The nodes that create the cluster while none of them has data. Each entry has a node's `id`
-    /// and its addresses `peer`, `client` and `admin`, as `host:port`. The list must be the same on
-    /// each of these nodes. Leave it out on a node that joins later. Ignored once the cluster
-    /// exists, except by `automation.rebuild_empty`.
+    /// The nodes that bootstrap the cluster while none of them has data. Each entry has a node's
+    /// `id` and its addresses `peer`, `client` and `admin`, as `host:port`. The list must be the
+    /// same on each of these nodes. Leave it out on a node that joins later. Ignored once the
+    /// cluster exists, except by `automation.rebuild_empty`.
     pub initial_members: Vec<InitialMember>,
-    /// When these nodes create the cluster: `on-command`, which is `holdfast cluster init`, or
-    /// `at-first-start`. Use `on-command` for data that matters, because a start without the volume
+    /// When the initial members bootstrap the cluster: `on-command` (with `holdfast cluster init`)
+    /// or `at-first-start`. Use `on-command` in production, because a start without the volume
     /// looks like a first start. Default: `at-first-start`.
     pub found: Found,
-    /// Lets the later of two clusters with one id serve clients: the name of its founding, from the
-    /// alarm TWO_CLUSTERS. Default: none.
+    /// If a cluster ID was bootstrapped twice, lets the later cluster serve clients. Set it to the
+    /// name of that bootstrap, from the alarm TWO_CLUSTERS. Default: none.
     pub keep_founding: Option<String>,
-    /// Peer addresses of some members, as `host:port`. A node without data asks them to add it as a
-    /// learner. Default: none, and the node waits for `holdfast cluster add-learner`.
+    /// Seed addresses: the peer ports of some members, as `host:port`. A node without data asks
+    /// them to add it as a learner. Default: none, and the node waits for
+    /// `holdfast cluster add-learner`.
     pub join: Vec<String>,
     /// Whether this node compresses the log entries and snapshots that it sends to another region.
     /// Default: true.
@@ -196,7 +198,7 @@ impl Default for ClusterSection {
     }
 }
 
-/// When the nodes of `cluster.initial_members` create the cluster.
+/// When the nodes of `cluster.initial_members` bootstrap the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Found {
@@ -254,13 +256,13 @@ pub struct ListenSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsSection {
-    /// Memory that this process should stay within, MiB. Half of it is for memory tables and the
-    /// block cache, and a quarter limits the bytes of requests in progress. Arriving requests and
-    /// unread answers may take another quarter on the client port, and less on the others. Beyond
-    /// that, stalled calls end with RESOURCE_EXHAUSTED. Of what exceeds 128 MiB, a sixteenth is for
-    /// the newest log entries. Recently used accounts and sessions get a quarter of what exceeds
-    /// 192 MiB, but at least 32 MiB, or a sixth of a smaller budget.
-    /// Default: a quarter of the memory of the machine or container, and at least 512.
+    /// Memory that this process should stay within, MiB. Half of it is for RocksDB's memtables and
+    /// the block cache, and a quarter limits the bytes of requests in progress. Arriving requests
+    /// and unread responses may take another quarter on the client port, and less on the others.
+    /// Beyond that, stalled calls end with RESOURCE_EXHAUSTED. Of what exceeds 128 MiB, a sixteenth
+    /// is for the newest log entries. Recently used accounts and sessions get a quarter of what
+    /// exceeds 192 MiB, but at least 32 MiB, or a sixth of a smaller budget. Default: a quarter of
+    /// the memory of the machine or container, and at least 512.
     pub memory_budget_mib: u64,
     /// Maximum number of concurrent calls that write. A batch counts as one. Further ones are
     /// refused with RESOURCE_EXHAUSTED. Default: 2048.
@@ -269,7 +271,7 @@ pub struct LimitsSection {
     pub max_in_flight_reads: usize,
     /// Maximum number of concurrent streams (imports and exports). Default: 16.
     pub max_streams: usize,
-    /// Maximum number of concurrent streams of changes (`WatchAccounts`). Default: 64.
+    /// Maximum number of concurrent change streams (`WatchAccounts`). Default: 64.
     pub max_watches: usize,
     /// Maximum number of connections for each of the four ports. Further ones are closed
     /// immediately. Each connection takes a file descriptor, and the data may take half of the
@@ -280,8 +282,8 @@ pub struct LimitsSection {
     /// with more than 10,000 items in its lists, or more than 200,000 messages in the lists of
     /// these items, is refused before it is decoded.
     pub max_message_bytes: usize,
-    /// Maximum number of items of one import in progress at once. With more, more cores and
-    /// disk reads are used at once. Until an upgrade from release 0.1.0 is final, at most 256 are
+    /// Maximum number of items of one import in progress at once. A larger window uses more cores
+    /// and concurrent disk reads. Until an upgrade from release 0.1.0 is finalized, at most 256 are
     /// in progress. Default: 1024.
     pub import_window: usize,
     /// Maximum number of rows that a list call reads before it returns a page token. Default:
@@ -292,9 +294,8 @@ pub struct LimitsSection {
     /// node has the machine to itself. Several nodes on one machine should divide its cores among
     /// them. Default: 0.
     pub worker_threads: usize,
-    /// Maximum difference between this node's clock and the median of its peers' clocks,
-    /// milliseconds. Beyond it, the node proposes no writes and hands over leadership. Default:
-    /// 500.
+    /// Maximum clock skew between this node and the median of its peers, milliseconds. Beyond it,
+    /// the node proposes no writes and transfers leadership. Default: 500.
     pub clock_offset_ms_max: u64,
 }
 
@@ -322,8 +323,8 @@ impl LimitsSection {
         self.memory_budget_mib * 1024 * 1024 / 4
     }
 
-    /// The part of the memory budget beyond what the program, its threads and its tables of phone
-    /// numbers take in any case, bytes.
+    /// The memory budget minus the fixed overhead of the program, its threads and its phone number
+    /// tables, in bytes.
     pub fn free_bytes(&self) -> usize {
         let budget = self.budget_bytes();
         budget.saturating_sub(128 << 20).max(budget / 2)
@@ -339,8 +340,9 @@ impl LimitsSection {
         self.cache_bytes() / 8
     }
 
-    /// A row from these caches costs a tenth of one from the engine's. They get a quarter of a
-    /// large budget, and of a small one enough for the sessions in use.
+    /// The combined size of the row cache and the lookup cache. A hit in them costs a tenth of a
+    /// read from the engine's cache. They get a quarter of a large budget, and of a small one
+    /// enough for the sessions in use.
     fn cache_bytes(&self) -> usize {
         let budget = self.budget_bytes();
         (budget.saturating_sub(192 << 20) / 4).max((budget / 6).min(32 << 20))
@@ -375,8 +377,8 @@ impl Default for RaftSection {
     }
 }
 
-/// `[access]`. While there are roles, only `pipeline` and `operator` may read all accounts. Each
-/// node counts the different accounts that it shows to any other caller, for 24 hours from the
+/// `[access]`. Once roles are assigned, only `pipeline` and `operator` may read all accounts. Each
+/// node counts the distinct accounts that it returns to any other caller, for 24 hours from the
 /// first one or until it restarts. Beyond the limit, further accounts are refused with
 /// ROLE_MISSING. 0 means no limit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -405,32 +407,32 @@ impl Default for AccessSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuditSection {
-    /// Each account that is shown to a caller with one of these roles gets a record, which names
-    /// the account. Default: `["support"]`.
+    /// The roles whose reads are audited per account: each account that such a caller sees gets a
+    /// record. Default: `["support"]`.
     pub reads_by: Vec<String>,
-    /// How long records of acts of operators are kept, days. Default: 400.
+    /// How long records of operators' actions are kept, days. Default: 400.
     pub act_days: u64,
-    /// How much space they may take, MiB. Default: 64.
+    /// Size limit for records of operators' actions, MiB. Default: 64.
     pub act_mib: u64,
     /// How long records of exports are kept, days. Default: 400.
     pub export_days: u64,
-    /// How much space they may take, MiB. Default: 64.
+    /// Size limit for records of exports, MiB. Default: 64.
     pub export_mib: u64,
-    /// How long records of reads of credentials are kept, days. Default: 90.
+    /// How long records of credential reads are kept, days. Default: 90.
     pub credential_read_days: u64,
-    /// How much space they may take, MiB. Default: 256.
+    /// Size limit for records of credential reads, MiB. Default: 256.
     pub credential_read_mib: u64,
-    /// How long records of refusals are kept, days. Default: 90.
+    /// How long records of refused calls are kept, days. Default: 90.
     pub refusal_days: u64,
-    /// How much space they may take, MiB. Default: 64.
+    /// Size limit for records of refused calls, MiB. Default: 64.
     pub refusal_mib: u64,
-    /// How long records of reads of accounts are kept, days. Default: 90.
+    /// How long records of account reads are kept, days. Default: 90.
     pub read_days: u64,
-    /// How much space they may take, MiB. Default: 256.
+    /// Size limit for records of account reads, MiB. Default: 256.
     pub read_mib: u64,
     /// How long records of purges after the grace period are kept, days. Default: 400.
     pub purge_days: u64,
-    /// How much space they may take, MiB. Default: 256.
+    /// Size limit for records of purges, MiB. Default: 256.
     pub purge_mib: u64,
 }
 
@@ -480,7 +482,7 @@ pub struct LogSection {
     /// `openraft=info` shows the warnings. The target `audit` has at least the level `info`.
     pub level: String,
     /// Requests that take at least this long are logged with the time of each stage, milliseconds.
-    /// Streams and changes of members are not. 0 turns this log off. Default: 500.
+    /// Streams and membership changes are not. 0 turns this log off. Default: 500.
     pub slow_request_ms: u64,
 }
 
@@ -498,7 +500,7 @@ impl Default for LogSection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Human,
     /// One JSON object per line.
@@ -513,11 +515,10 @@ pub struct TracesSection {
     /// Address at which the collector accepts OTLP over gRPC: `http://HOST:PORT` or
     /// `https://HOST:PORT`, usually with port 4317. Default: none.
     pub endpoint: Option<String>,
-    /// Certificate of the authority that signed the collector's certificate, PEM. Required for
-    /// `https`.
+    /// The CA certificate that signed the collector's certificate, PEM. Required for `https`.
     pub ca: Option<PathBuf>,
-    /// Share of the requests that are traced, from 0 to 1. If a caller traces its requests itself,
-    /// the flag `sampled` in its `traceparent` decides instead. Default: 1.
+    /// Fraction of the requests that are traced, from 0 to 1. If a caller traces its requests
+    /// itself, the flag `sampled` in its `traceparent` decides instead. Default: 1.
     pub sampling_ratio: f64,
 }
 
@@ -584,35 +585,35 @@ impl Default for HistorySection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AutomationSection {
-    /// An upgrade becomes final once all nodes have run the new release for this long without a
-    /// restart, seconds. Until then, you can go back to the earlier release, and requests that need
-    /// the new one are refused. 0 means that only `holdfast cluster upgrade --finalize` finishes an
-    /// upgrade. Default: 259200, which is three days.
+    /// An upgrade is finalized once all nodes have run the new release for this long without a
+    /// restart, seconds. Until then, you can roll back to the previous release, and requests that
+    /// need the new one are refused. 0 means that only `holdfast cluster upgrade --finalize`
+    /// finalizes an upgrade. Default: 259200, which is three days.
     pub finalize_upgrade_after_s: u64,
-    /// The number of nodes that should vote, an odd number. While fewer do, a learner that has
-    /// caught up gets a vote. All other learners are spares. 0 means that only operators give
-    /// votes. Default: 0.
+    /// The target number of voters, an odd number. While there are fewer, a learner that has caught
+    /// up is promoted. All other learners are standbys. 0 means that only operators promote.
+    /// Default: 0.
     pub voters: u64,
-    /// How long a voter may be silent before a spare that has caught up takes over its vote,
-    /// seconds. The voter is removed permanently, and its number is never used again. So allow more
+    /// How long a voter may be unreachable before a standby that has caught up replaces it,
+    /// seconds. The voter is removed permanently, and its ID is never used again. So allow more
     /// time than a reboot or an upgrade takes. 0 means never. Default: 0.
     pub replace_after_s: u64,
-    /// Time in which each node reads everything that it stores once, seconds. In this way it finds
-    /// damage while other nodes still have the data. 0 means never. Default: 604800, which is a
+    /// The scrub interval: each node reads all its data once in this time, seconds. This finds
+    /// corruption while other nodes still have the data. 0 means never. Default: 604800, which is a
     /// week.
     pub scrub_interval_s: u64,
-    /// Whether this node may give up its data if it is damaged. It then starts again with a new
-    /// number and an empty directory, and gets the state from the other nodes. The damaged data is
-    /// kept in `damaged` in the data directory. While that exists, the node does not do this again.
+    /// Whether this node rebuilds itself if its data is corrupt. It then restarts with a new ID and
+    /// an empty directory, and gets the state from the other nodes. The corrupt data is kept in
+    /// `damaged` in the data directory. While that exists, the node does not rebuild again.
     /// Default: false.
     pub rebuild_damaged: bool,
-    /// Whether this node may return by itself if its data directory is empty, as after the loss of
-    /// a volume. It takes a new number and gets the state from the other nodes, but only while a
-    /// majority of the voters answers. It asks the nodes in `cluster.initial_members` and
-    /// `cluster.join`. Default: false.
+    /// Whether this node rejoins automatically if its data directory is empty, as after the loss of
+    /// a volume. It takes a new ID and gets the state from the other nodes, but only while a quorum
+    /// is reachable. It asks the nodes in `cluster.initial_members` and `cluster.join`. Default:
+    /// false.
     pub rebuild_empty: bool,
-    /// The zones in which the leader should be, best first. Default: none, and leadership stays
-    /// where it is.
+    /// The preferred zones for the leader, best first. Default: none, and leadership stays where it
+    /// is.
     pub leader_zones: Vec<String>,
 }
 
@@ -636,7 +637,7 @@ impl Default for AutomationSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupSection {
-    /// Folder or bucket for the backups: DIR, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
+    /// The backup location: DIR, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
     /// `az://CONTAINER/PREFIX`. It must exist, and all nodes must reach it. No default.
     pub place: String,
     /// File with the key that encrypts the backups: 64 hexadecimal digits, as from `openssl rand
@@ -648,8 +649,8 @@ pub struct BackupSection {
     /// New log entries are archived within this time, seconds. It is the recovery point objective
     /// (RPO): if all nodes are lost, newer changes may be lost with them. Default: 60.
     pub log_interval_seconds: u64,
-    /// Number of past days of which any moment can be restored. Older scheduled backups are
-    /// deleted. 0 means that all are kept. Default: 30.
+    /// The window for point-in-time recovery, days. Older scheduled backups are deleted. 0 means
+    /// that all are kept. Default: 30.
     pub keep_days: u64,
     /// Maximum rate of a backup, MB per second. It must be higher than the rate at which the log
     /// grows. Default: 50.
@@ -699,7 +700,7 @@ impl Config {
         }
     }
 
-    /// Makes this the configuration of a node that has begun again under another id.
+    /// Changes the node ID after a rebuild, and keeps the ports.
     pub fn renumber(&mut self, id: NodeId) {
         // The default ports depend on the configured id.
         self.listen = ListenSection {
@@ -711,18 +712,19 @@ impl Config {
         self.node.id = id;
     }
 
-    /// Whether this node helps to create the cluster. One that has begun again does not.
+    /// Whether this node is one of the initial members, which bootstrap the cluster. A rebuilt node
+    /// is not.
     pub fn is_founder(&self) -> bool {
         let mut founders = self.cluster.initial_members.iter();
         founders.any(|founder| founder.id == self.node.id)
     }
 
-    /// The name in `cluster.keep_founding`.
+    /// The bootstrap that `cluster.keep_founding` names.
     pub fn kept_founding(&self) -> Option<u64> {
         u64::from_str_radix(self.cluster.keep_founding.as_ref()?, 16).ok()
     }
 
-    /// Whether `cluster.join` names a node that is not a founder.
+    /// Whether `cluster.join` names a node that is not an initial member.
     pub fn joins_others(&self) -> bool {
         let founders = &self.cluster.initial_members;
         let is_other = |seed: &String| founders.iter().all(|founder| founder.peer != *seed);

@@ -1,4 +1,4 @@
-//! The settings by which a node knows its callers: certificates and tokens.
+//! The settings for TLS and for authenticating callers with certificates and tokens.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,10 +17,11 @@ pub struct TlsSection {
     pub cert: PathBuf,
     /// Its private key, PEM.
     pub key: PathBuf,
-    /// Certificate of the authority that signed the certificates of nodes and clients, PEM.
-    /// Required for more than one node.
+    /// The CA certificate that signed the certificates of nodes and clients, PEM. It turns on mTLS,
+    /// and is required for more than one node.
     pub ca: Option<PathBuf>,
-    /// Further authorities for clients, PEM. Their certificates never reach the peer port.
+    /// Additional CA certificates for clients only, PEM. The peer port never accepts their
+    /// certificates.
     pub client_ca: Option<PathBuf>,
     /// A DNS name that every node's certificate has in addition to its own name, and that no
     /// client's certificate has. It gives access to the peer port. Default:
@@ -42,15 +43,16 @@ pub struct TlsSection {
     #[serde(default)]
     pub require_identity: bool,
     /// Use TLS on the metrics port, too. With `ca`, the console and `/metrics` then need a client
-    /// certificate, and any role if there are roles. `/healthz` and `/readyz` need none. Default:
-    /// false.
+    /// certificate, and some role once roles are assigned. `/healthz` and `/readyz` need none.
+    /// Default: false.
     #[serde(default)]
     pub metrics: bool,
     /// An alarm is raised if a client calls with a certificate that expires within this many days,
-    /// and is in the last quarter of its life. 0 means no alarm. Default: 30.
+    /// and is in the last quarter of its validity period. 0 means no alarm. Default: 30.
     #[serde(default = "default_client_warning_days")]
     pub client_warning_days: u32,
-    /// The issuers whose tokens name callers. Without any, the header `authorization` is ignored.
+    /// The trusted issuers of bearer tokens (JWTs). Without any, the header `authorization` is
+    /// ignored.
     #[serde(default)]
     pub issuers: Vec<IssuerSection>,
 }
@@ -63,7 +65,7 @@ fn default_peer_name() -> String {
     "node.holdfast.internal".into()
 }
 
-/// Which name of a certificate counts first.
+/// Which kind of name in a certificate is preferred as the caller's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientName {
@@ -80,7 +82,7 @@ pub enum ClientName {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IssuerSection {
-    /// Its callers are named `token:NAME:CLAIM`. Up to 32 small letters, digits and hyphens.
+    /// Its callers are named `token:NAME:CLAIM`. Up to 32 lower-case letters, digits and hyphens.
     pub name: String,
     /// The claim `iss` of its tokens. The keys are found there by OpenID Connect Discovery, unless
     /// `keys_url` or `keys_file` is set.
@@ -100,11 +102,12 @@ pub struct IssuerSection {
     pub require_claims: BTreeMap<String, String>,
     /// The address of its JSON Web Key Set. It needs `https`, except on loopback.
     pub keys_url: Option<String>,
-    /// A file with that set.
+    /// A file with the JSON Web Key Set.
     pub keys_file: Option<PathBuf>,
-    /// The authority of the issuer's server, PEM. Default: those of the system.
+    /// The CA certificate of the issuer's server, PEM. Default: the system's CAs.
     pub ca: Option<PathBuf>,
-    /// A file with a bearer token that the issuer's server wants, as that of Kubernetes does.
+    /// A file with a bearer token for fetching the keys, if the issuer's server requires one, as
+    /// Kubernetes does.
     pub token_file: Option<PathBuf>,
 }
 

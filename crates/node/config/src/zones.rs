@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use super::Config;
 use super::validation::{Problems, is_host_port};
 
-/// Maximum length of the name of a zone or a region, as of a label in Kubernetes.
+/// Maximum length of a zone's or a region's name, as for a Kubernetes label.
 const NAME_BYTES_MAX: usize = 63;
 
 impl Config {

@@ -11,7 +11,8 @@ use crate::terminal::args::{Freshness, Global, not_empty, since};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
-/// Show who has changed the cluster, held, purged, exported or read accounts, or was refused.
+/// Show the audit log: who changed the cluster, held, purged, exported or read accounts, or was
+/// refused.
 ///
 /// The newest records come first. `holdfast account history` shows the changes of an account.
 #[derive(Debug, Args)]
@@ -42,17 +43,17 @@ pub(crate) struct Audit {
 /// What a record is about.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Kind {
-    /// An operator has changed the cluster, or held or purged an account, or tried to.
+    /// An operator changed the cluster, or held or purged an account, or tried to.
     Act,
-    /// Accounts were exported, or their changes were followed.
+    /// Accounts were exported, or a change stream was opened.
     Export,
     /// Credentials were read.
     CredentialRead,
     /// A call was refused because of a missing role, or because of its certificate.
     Refusal,
-    /// Accounts were listed or searched, or shown to support.
+    /// Accounts were listed or searched, or read by the support role.
     Read,
-    /// The cluster has purged an account after its grace period.
+    /// The cluster purged an account after its grace period.
     Purge,
 }
 

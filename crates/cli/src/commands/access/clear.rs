@@ -7,7 +7,8 @@ use super::show;
 use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
 
-/// Remove all rules, so that every caller may do everything again. Certificates stay revoked.
+/// Remove all access rules, so that every caller may do everything again. Certificates stay
+/// revoked.
 #[derive(Debug, Args)]
 pub(crate) struct Clear {
     /// Check the change and show the result, but do not apply it.

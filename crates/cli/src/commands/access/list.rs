@@ -7,7 +7,8 @@ use super::show;
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 
-/// Show the rules: the roles of each caller, the revoked certificates and the stopped callers.
+/// Show the access rules: the roles of each caller, the revoked certificates and the stopped
+/// callers.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     #[command(flatten)]

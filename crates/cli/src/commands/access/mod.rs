@@ -15,7 +15,7 @@ pub(crate) use self::show::role_names;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
-/// Show and change who may do what, and show who has done what.
+/// Manage roles (RBAC), and show the audit log.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Access {
     Whoami(whoami::Whoami),

@@ -11,12 +11,13 @@ use crate::terminal::exit::Failure;
 /// The rule for callers without one of their own.
 const OTHERS: &str = "*";
 
-/// Set the roles of callers, all at once.
+/// Set the roles of callers, in one atomic change.
 ///
-/// Each rule replaces the previous one of its caller; NAME= removes it. The first rule puts roles
-/// in force: from then on, callers without a rule are refused. `*=ROLE,…` is the rule for them. The
-/// first change must include it, or `*=` to refuse them. The roles are reader, support, pipeline,
-/// application, login, mover and operator. NAME=none refuses a caller, whatever the others may do.
+/// Each rule replaces the caller's previous rule; NAME= removes it. The first rule turns on
+/// authorization: from then on, callers without a rule are refused. `*=ROLE,…` is the default rule
+/// for such callers. The first change must include it, or `*=` to refuse them. The roles are
+/// reader, support, pipeline, application, login, mover and operator. NAME=none denies a caller,
+/// whatever other rules allow.
 ///
 /// You must be an operator afterwards, so that a mistake cannot lock out the last operator.
 /// `holdfast access whoami` shows your name.
@@ -26,7 +27,7 @@ pub(crate) struct Set {
     /// match:*.shop.svc=reader.
     #[arg(value_name = "NAME=ROLE,…", required = true, value_parser = rule)]
     rules: Vec<v1::AccessRule>,
-    /// Give the roles only in this realm. The caller's other rules stay.
+    /// Grant the roles only in this realm. The caller's other rules stay.
     #[arg(long, value_name = "REALM", value_parser = not_empty)]
     in_realm: Option<String>,
     /// Change only if the rules have this etag. Default: the current etag.

@@ -8,16 +8,16 @@ use crate::terminal::args::{Global, Why, not_empty, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Stop a caller's writes in all realms, and end its imports.
+/// Block a caller's writes in all realms, and end its imports.
 ///
-/// It takes effect at once, with or without roles. The caller can still read, but cannot record
-/// logins. `holdfast access list` shows the stopped callers.
+/// This takes effect immediately, with or without roles. The caller can still read, but cannot
+/// record logins. `holdfast access list` shows the stopped callers.
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
     /// The caller's name, as `holdfast top` and `holdfast watch` show it.
     #[arg(value_name = "CALLER", value_parser = not_empty)]
     name: String,
-    /// Let it write again.
+    /// Allow the caller to write again.
     #[arg(long)]
     undo: bool,
     #[command(flatten)]

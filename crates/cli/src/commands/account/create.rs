@@ -52,7 +52,7 @@ pub(crate) struct Create {
     /// Label. Must not contain personal data. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     label: Vec<(String, String)>,
-    /// Reason why the account must not be used yet. May be repeated.
+    /// Restriction code, which keeps the account from being used. May be repeated.
     #[arg(long, value_name = "CODE")]
     restriction: Vec<String>,
     /// Read the account from this file (`-`: standard input): one JSON document, as for an import.

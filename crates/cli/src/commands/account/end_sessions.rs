@@ -9,10 +9,11 @@ use crate::terminal::args::{Change, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Log a person out everywhere.
+/// Log a user out everywhere.
 ///
 /// This ends the account's sessions in all collections that are declared with --sessions, and
-/// changes its session stamp. It names what it does not reach, such as plain collections.
+/// changes its session stamp. The output lists what it cannot end, such as sessions in plain
+/// collections.
 #[derive(Debug, Args)]
 pub(crate) struct EndSessions {
     /// Id of the account.

@@ -23,16 +23,16 @@ use crate::terminal::args::{Freshness, Global, Why};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Export everything that is stored about one person, as of one moment.
+/// Export a consistent snapshot of everything stored about one person (GDPR access request).
 ///
 /// The export has the account and those that were merged into it, with logins, consents, history
-/// and items. It has no secrets and no legal holds. It does have the reasons that staff gave, so
-/// read it before you hand it over.
+/// and items. It has no secrets and no legal holds. It does have the reasons that staff gave for
+/// changes, so review it before you hand it over.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Id of the account.
     account: String,
-    /// Form of the export [default: html if the file's name ends with .html, otherwise json].
+    /// Format of the export [default: html if the file's name ends with .html, otherwise json].
     #[arg(long, value_enum)]
     format: Option<Form>,
     /// File to write (`-`: standard output). It appears only when it is complete, and only its
@@ -40,7 +40,7 @@ pub(crate) struct Export {
     #[arg(long, default_value = "-")]
     file: PathBuf,
     /// Include the values of sessions, such as devices and addresses, but not their keys. Use this
-    /// only if no value has a secret.
+    /// only if no value contains a secret.
     #[arg(long)]
     session_values: bool,
     #[command(flatten)]

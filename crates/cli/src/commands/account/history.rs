@@ -8,14 +8,14 @@ use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 
-/// Show what happened to an account, newest first.
+/// Show the change history of an account, newest first.
 ///
 /// Works for purged accounts, too. `holdfast realm get` shows how long changes are kept.
 #[derive(Debug, Args)]
 pub(crate) struct History {
     /// Id of the account.
     account: String,
-    /// Show what happened to its items instead, in the collections that are in the feed.
+    /// Show the changes of its items instead, for collections that are in the change feed.
     #[arg(long)]
     items: bool,
     /// Maximum number of changes to show. 0 shows all.

@@ -7,7 +7,7 @@ use super::show;
 use crate::terminal::args::{Change, Global, Why, not_empty};
 use crate::terminal::exit::Failure;
 
-/// Keep an account from being purged, and keep its values, until the hold is lifted.
+/// Place a legal hold, which blocks the account's purge and preserves its data until it is lifted.
 #[derive(Debug, Args)]
 pub(crate) struct Hold {
     /// Id of the account.
@@ -20,7 +20,7 @@ pub(crate) struct Hold {
     change: Change,
 }
 
-/// Show an account as it was when it was held for a case.
+/// Show an account as it was when a legal hold was placed.
 #[derive(Debug, Args)]
 pub(crate) struct Held {
     /// Id of the account.
@@ -35,8 +35,8 @@ pub(crate) struct Held {
 
 /// Lift the legal hold for one case.
 ///
-/// If it was the last one, and the account was deleted and its grace period is over, the account is
-/// purged within seconds.
+/// If it was the last hold on a deleted account whose grace period is over, the account is purged
+/// within seconds.
 #[derive(Debug, Args)]
 pub(crate) struct LiftHold {
     /// Id of the account.

@@ -11,7 +11,7 @@ use super::{show, taken};
 use crate::terminal::args::{Change, Global, not_empty};
 use crate::terminal::exit::Failure;
 
-/// Add, remove, replace, move and verify identifiers of an account in one step.
+/// Add, remove, replace, move and verify identifiers of an account in one atomic change.
 ///
 /// Either all changes are applied or none. Identifiers have the form KIND=VALUE, such as
 /// email=ada@example.com, or external:ISSUER=SUBJECT. Options for the same identifier are combined
@@ -30,7 +30,7 @@ pub(crate) struct Identifiers {
     /// Replace the value of an identifier.
     #[arg(long, num_args = 2, value_names = ["KIND=OLD", "NEW"])]
     replace: Vec<String>,
-    /// Move an identifier here from another account, which loses it in the same step.
+    /// Move an identifier here from another account, atomically.
     #[arg(long = "move", num_args = 2, value_names = ["KIND=VALUE", "FROM"])]
     moved: Vec<String>,
     /// Make an identifier the primary one of its kind.

@@ -11,14 +11,14 @@ use crate::terminal::exit::Failure;
 
 /// Count or change the accounts that match conditions.
 ///
-/// It reads all active and suspended accounts. An account is changed only if it still matches. The
-/// fields are display_name, locale, time_zone, attributes.NAME and labels.NAME. `has:` and `lacks:`
-/// also take restrictions.CODE.
+/// This scans all active and suspended accounts. An account is changed only if it still matches.
+/// The fields are display_name, locale, time_zone, attributes.NAME and labels.NAME. `has:` and
+/// `lacks:` also take restrictions.CODE.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("values").multiple(true))]
 pub(crate) struct Where {
-    /// FIELD=VALUE, FIELD!=VALUE, has:FIELD or lacks:FIELD. All must hold. A list is equal to each
-    /// of its elements.
+    /// FIELD=VALUE, FIELD!=VALUE, has:FIELD or lacks:FIELD. All must hold. A list matches if any of
+    /// its elements does.
     #[arg(value_name = "CONDITION", required = true)]
     conditions: Vec<String>,
     /// Set a field. The value of an attribute is read as JSON if it is valid JSON, otherwise as

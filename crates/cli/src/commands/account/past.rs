@@ -15,21 +15,22 @@ use crate::terminal::output;
 
 /// Show an account's changes with their values, or the account as it was, from the backups.
 ///
-/// The cluster must run, because it knows who has been erased.
+/// The cluster must be running, so that erased people stay hidden.
 #[derive(Debug, Args)]
 pub(crate) struct Past {
     /// Id of the account.
     account: String,
     #[command(flatten)]
     sources: Sources,
-    /// Show the account at this moment, such as 2026-01-31T14:00:00Z, or at an age such as 2h.
+    /// Show the account at this point in time, such as 2026-01-31T14:00:00Z, or at an age such as
+    /// 2h.
     #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with_all = ["since", "all"])]
     at: Option<Millis>,
-    /// Show the changes after this moment [default: as far back as the backups have no gap].
+    /// Show the changes after this point in time [default: as far back as the backups have no gap].
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Option<Millis>,
-    /// Also show which credentials have changed, and the items of collections with a feed. Secrets
-    /// are never shown.
+    /// Also show which credentials have changed, and the items of collections in the change feed.
+    /// Secrets are never shown.
     #[arg(long)]
     all: bool,
 }

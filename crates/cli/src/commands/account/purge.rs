@@ -7,9 +7,9 @@ use super::show;
 use crate::terminal::args::{Change, Global, not_empty};
 use crate::terminal::exit::Failure;
 
-/// Delete the data of an account permanently, without a grace period.
+/// Erase the data of an account permanently, without a grace period.
 ///
-/// This cannot be undone, and needs a --reason. `delete` can be undone for a while.
+/// This cannot be undone, and needs a --reason. `delete` can be undone during the grace period.
 #[derive(Debug, Args)]
 pub(crate) struct Purge {
     /// Id of the account.

@@ -15,9 +15,9 @@ use crate::terminal::args::{Change, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
 
-/// Restrict an account, for a while or until the restriction is removed.
+/// Restrict (suspend or ban) an account, temporarily or until the restriction is removed.
 ///
-/// A restriction with the same code gets the new end.
+/// If the account has a restriction with the same code, its end time is replaced.
 #[derive(Debug, Args)]
 pub(crate) struct Restrict {
     /// Id of the account.
@@ -35,7 +35,8 @@ pub(crate) struct Restrict {
     /// Case that the restriction belongs to. Must not contain personal data.
     #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
     case_reference: Option<String>,
-    /// Restrict the account only if it has this etag. It may then also be waiting for its purge.
+    /// Restrict the account only if it has this etag. With an etag, the account may also be pending
+    /// deletion.
     #[arg(long)]
     etag: Option<String>,
     #[command(flatten)]

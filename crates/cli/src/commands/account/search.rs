@@ -14,7 +14,7 @@ use crate::terminal::fields::Fields;
 /// The largest number of accounts per request.
 const PAGE: i32 = 500;
 
-/// Find accounts by the beginning of a name or identifier, by an attribute, a label or a time.
+/// Find accounts by a prefix of a name or identifier, by an attribute, a label or a time.
 ///
 /// The realm needs an index of the field: `holdfast realm update --add-search-index FIELD`.
 #[derive(Debug, Args)]
@@ -23,8 +23,8 @@ pub(crate) struct Search {
     /// attributes.NAME or labels.NAME.
     #[arg(value_name = "FIELD")]
     field: String,
-    /// Beginning of the text. Case and accents make no difference. If it is omitted, every account
-    /// that has the field is found.
+    /// Prefix to search for, ignoring case and accents. If it is omitted, every account that has
+    /// the field is found.
     #[arg(value_name = "TEXT", conflicts_with_all = ["since", "until"])]
     text: Option<String>,
     /// Find only accounts with exactly this text.
@@ -33,7 +33,7 @@ pub(crate) struct Search {
     /// Earliest time, such as 2026-01-31T12:00:00Z, or an age, such as 2h.
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Timestamp>,
-    /// End of the time, which is not included.
+    /// End of the time range, exclusive.
     #[arg(long, value_name = "TIME", value_parser = since)]
     until: Option<Timestamp>,
     /// Find only accounts in this state (active, suspended, pending-deletion). May be repeated.

@@ -37,8 +37,8 @@ pub(crate) struct Update {
     /// Remove all labels.
     #[arg(long, conflicts_with = "label")]
     clear_labels: bool,
-    /// Reason why the account must not be used. Replaces all existing restrictions; to keep them,
-    /// use --add-restriction. May be repeated.
+    /// Restriction code, which keeps the account from being used. Replaces all existing
+    /// restrictions; to keep them, use --add-restriction. May be repeated.
     #[arg(long, value_name = "CODE")]
     restriction: Vec<String>,
     /// Remove all restrictions, so that the account can be used again.

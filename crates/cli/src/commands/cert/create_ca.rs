@@ -12,7 +12,7 @@ use super::{describe, expires, not_created, toml, validity};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
-/// Create an authority, which signs the certificates of nodes and clients.
+/// Create a certificate authority (CA), which signs the certificates of nodes and clients.
 ///
 /// Writes ca.pem, which all nodes and clients need, and ca.key. Keep ca.key away from the nodes,
 /// because it can create certificates that the cluster trusts.
@@ -21,10 +21,10 @@ pub(crate) struct CreateCa {
     /// Directory for the new files.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
-    /// Name of the authority.
+    /// Name of the CA.
     #[arg(long, value_name = "TEXT", default_value = "Holdfast CA")]
     name: String,
-    /// How long the authority is valid, such as 3650d.
+    /// How long the CA certificate is valid, such as 3650d.
     #[arg(long, value_name = "TIME", default_value = "3650d", value_parser = validity)]
     valid: Duration,
 }

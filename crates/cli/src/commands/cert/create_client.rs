@@ -7,12 +7,12 @@ use super::{PEER_NAME, Signing, is_dns_name, named, shell};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
-/// Create the certificate of a client.
+/// Create a client certificate for mTLS.
 ///
 /// Prints the environment variables with which `holdfast` uses it.
 #[derive(Debug, Args)]
 pub(crate) struct CreateClient {
-    /// Name of the client, such as billing.example.com. The cluster tells callers apart by it. So
+    /// Name of the client, such as billing.example.com. The cluster identifies the caller by it, so
     /// it must stay the same when the certificate is renewed.
     #[arg(value_name = "NAME", value_parser = client_name)]
     name: String,

@@ -10,8 +10,8 @@ use crate::terminal::output::{self, Format};
 
 /// Create the certificate of a node.
 ///
-/// Prints the `[tls]` section of the node's configuration. A running node uses the certificate
-/// shortly after it has replaced the earlier one.
+/// Prints the `[tls]` section of the node's configuration. A running node reloads its certificate
+/// shortly after the files are replaced.
 #[derive(Debug, Args)]
 pub(crate) struct CreateNode {
     /// Host names and IP addresses at which clients reach the node.

@@ -62,16 +62,16 @@ pub(crate) fn create(command: &Create, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// Options of the commands that create a certificate with an authority.
+/// Options of the commands that sign a certificate with a CA.
 #[derive(Debug, Args)]
 struct Signing {
     /// Directory for the new files.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
-    /// Certificate of the authority. Default: ca.pem in the same directory.
+    /// Certificate of the CA. Default: ca.pem in the same directory.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// Private key of the authority. Default: ca.key in the same directory.
+    /// Private key of the CA. Default: ca.key in the same directory.
     #[arg(long, value_name = "FILE")]
     ca_key: Option<PathBuf>,
     /// How long the certificate is valid, such as 90d.
@@ -82,7 +82,7 @@ struct Signing {
 /// A new certificate.
 struct Issued {
     files: Files,
-    /// The certificate of its authority.
+    /// The certificate of its CA.
     ca: PathBuf,
     expires: String,
     serial: SerialNumber,

@@ -14,10 +14,10 @@ use crate::terminal::args::{Global, Why, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::{output, pem};
 
-/// Make the cluster refuse one certificate of a client or a node.
+/// Revoke one certificate of a client or a node.
 ///
-/// It takes effect on all nodes at once, also on open connections. Other certificates with the same
-/// name keep their roles. `holdfast access list` shows the revoked certificates.
+/// This takes effect on all nodes immediately, also on open connections. Other certificates with
+/// the same name keep their roles. `holdfast access list` shows the revoked certificates.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("certificate").required(true)))]
 pub(crate) struct Revoke {

@@ -7,7 +7,7 @@ use super::membership::{self, Addresses, Guarded};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
-/// Add a node that receives the log but does not vote.
+/// Add a node as a learner, which receives the log but does not vote.
 ///
 /// The new node must be running, with this cluster's id and an empty data directory.
 #[derive(Debug, Args)]

@@ -12,10 +12,10 @@ use crate::terminal::args::{Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Check that all members run on the given hosts, before other hosts are taken away.
+/// Check that all members run on the given hosts, before other hosts are removed.
 ///
 /// Exits with code 4 if a member runs elsewhere, if this is another cluster, or if its upgrade to a
-/// later release is final. Changes nothing.
+/// later release is finalized. Changes nothing.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// The hosts that remain, as in the members' peer addresses.

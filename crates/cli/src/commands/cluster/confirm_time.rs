@@ -12,11 +12,11 @@ use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Say that the nodes' clocks are right, after the alarm CLOCK_LEAPT.
+/// Confirm that the nodes' clocks are correct, after the alarm CLOCK_LEAPT.
 ///
-/// If time has really passed, the purges that were held back begin, and cannot be undone. If the
-/// cluster's time is ahead of the clocks, it is set back. The command refuses if this machine's
-/// clock differs from the leader's, so run it on a machine whose clock you have checked.
+/// If time has really passed, the deferred purges begin, and cannot be undone. If the cluster's
+/// time is ahead of the clocks, it is set back. The command refuses if this machine's clock differs
+/// from the leader's, so run it on a machine whose clock you have checked.
 #[derive(Debug, Args)]
 pub(crate) struct ConfirmTime {
     #[command(flatten)]

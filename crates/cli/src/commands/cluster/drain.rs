@@ -9,9 +9,9 @@ use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Prepare a node for a stop without interrupting clients.
+/// Drain a node, so that it can be stopped without interrupting clients.
 ///
-/// The node hands over leadership and tells clients to use other nodes.
+/// The node transfers leadership and tells clients to use other nodes.
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
     /// Id or admin address of the node.

@@ -10,14 +10,14 @@ use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Remove all that was erased so far from the files of every member, now.
+/// Run erasure compaction now: remove all erased data from the files of every member.
 ///
-/// The members do this by themselves within three days. This command has them rewrite their files
-/// at full speed, and waits until all of them have. It ends with exit code 5 if that takes longer
-/// than --timeout, and the members go on. Backups are not changed.
+/// The members do this automatically within three days. This command makes them rewrite their files
+/// at full speed, and waits until all have finished. It exits with code 5 if that takes longer than
+/// --timeout, but the members continue. Backups are not changed.
 #[derive(Debug, Args)]
 pub(crate) struct Forget {
-    /// Only start the work.
+    /// Start the compaction, but do not wait for it.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]

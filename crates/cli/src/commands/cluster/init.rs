@@ -17,20 +17,20 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long a new cluster may take to elect its first leader.
 const ELECTION: Duration = Duration::from_secs(30);
 
-/// Create a new, empty cluster from the nodes in `cluster.initial_members`.
+/// Bootstrap a new, empty cluster from the nodes in `cluster.initial_members`.
 ///
 /// All of them must be running, and so must the nodes in `cluster.join`. Does nothing if the
-/// cluster exists. Exits with code 4 if the backup place shows that it has existed.
+/// cluster exists. Exits with code 4 if the backup location shows that it has existed before.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
     /// How long to keep trying while nodes are starting.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     wait: Duration,
-    /// Go on if the backup place cannot be reached.
+    /// Continue if the backup location is unreachable.
     #[arg(long)]
     without_asking_backups: bool,
-    /// Go on if a node in `cluster.join` does not answer. If that node has the data, this creates a
-    /// second cluster.
+    /// Continue if a node in `cluster.join` is unreachable. If that node has the data, this creates
+    /// a second cluster.
     #[arg(long)]
     without_silent_nodes: bool,
     #[command(flatten)]

@@ -9,7 +9,7 @@ use crate::terminal::args::{Global, Why, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Change which lines a node logs, until it restarts.
+/// Change a node's log level until it restarts.
 #[derive(Debug, Args)]
 pub(crate) struct LogLevel {
     /// Id or admin address of the node.

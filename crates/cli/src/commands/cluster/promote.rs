@@ -9,8 +9,8 @@ use crate::terminal::exit::Failure;
 
 /// Turn a learner into a voter, once it has caught up.
 ///
-/// Refused unless the learner and a majority of the voters respond now. If a removal is only half
-/// done, promoting the member that was being removed undoes it.
+/// Refused unless the learner and a majority of the voters respond now. If a removal has not
+/// finished, promoting the member that was being removed undoes it.
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     /// Id of the learner.

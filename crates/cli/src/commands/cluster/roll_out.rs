@@ -29,10 +29,11 @@ const CHANGE: Duration = Duration::from_secs(60);
 /// For how many rounds a drained node waits for the others. They may have to elect a leader.
 const DRAINED_ROUNDS: usize = 5;
 
-/// Bring the pods of a Helm release up to date. The chart runs this as a job.
+/// Do a rolling update of a Helm release's pods. The chart runs this as a job.
 ///
-/// Replaces each pod whose revision is not that of its stateful set, one at a time, when the
-/// cluster can spare it. Exits with code 5 if a pod does not come back. Can be repeated.
+/// Replaces each pod whose revision differs from that of its StatefulSet, one at a time, and only
+/// when the cluster can tolerate its loss. Exits with code 5 if a pod does not come back. It is
+/// safe to run again.
 #[derive(Debug, Args)]
 pub(crate) struct RollOut {
     /// Name of the release, in the namespace of this pod.

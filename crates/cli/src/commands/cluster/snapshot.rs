@@ -9,11 +9,10 @@ use crate::terminal::args::{Global, Why};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
-/// Make nodes write their state to disk, so that they can delete old log entries.
+/// Make nodes flush their state to disk, so that they can truncate the Raft log.
 ///
-/// Nodes also do this automatically from time to time. The command waits until the state is
-/// written. The log entries that it covers are deleted soon afterwards, unless a member still needs
-/// them.
+/// Nodes also do this periodically. The command waits until the state is written. The log entries
+/// that it covers are deleted soon afterwards, unless a member still needs them.
 #[derive(Debug, Args)]
 pub(crate) struct Snapshot {
     /// Id or admin address of the node. Default: all nodes that respond.

@@ -26,21 +26,21 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// How far `--started-before` may be ahead, because it may come from the clock of another machine.
 const AHEAD_S_MAX: i64 = 10;
 
-/// Upgrade or restart the nodes one by one.
+/// Guide a rolling upgrade or a rolling restart of the nodes.
 ///
 /// Waits until all other nodes serve and have caught up, and prints the node to restart next. The
 /// leader comes last. Install the new release there, restart the node, and run this command again,
 /// until it says that all nodes run the new release.
 ///
-/// An upgrade can be undone until it is final. It becomes final with --finalize, or by itself after
-/// the time in the setting automation.finalize_upgrade_after_s.
+/// An upgrade can be rolled back until it is finalized: with --finalize, or automatically after the
+/// time in the setting automation.finalize_upgrade_after_s.
 #[derive(Debug, Args)]
 pub(crate) struct Upgrade {
     /// Restart every node that started before this time, whatever its release is. Use it to reboot
-    /// all machines, or to go back to the earlier release.
+    /// all machines, or to roll back to the previous release.
     #[arg(long, value_name = "TIME", value_parser = time)]
     started_before: Option<Timestamp>,
-    /// Finish the upgrade. Afterwards, no node can go back to the earlier release.
+    /// Finalize the upgrade. Afterwards, no node can be rolled back to the previous release.
     #[arg(long, conflicts_with = "started_before")]
     finalize: bool,
     #[command(flatten)]

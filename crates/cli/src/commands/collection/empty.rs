@@ -22,9 +22,9 @@ const IN_FLIGHT: usize = 64;
 /// miss one that is written during the scan. After an interruption, run it again.
 #[derive(Debug, Args)]
 pub(crate) struct Empty {
-    /// Its name.
+    /// Name of the collection.
     name: String,
-    /// Its name once more.
+    /// The collection's name again, as a confirmation.
     #[arg(long, value_name = "NAME")]
     confirm: String,
     #[command(flatten)]

@@ -18,7 +18,7 @@ use crate::terminal::output;
 /// Add a credential to an account.
 ///
 /// The secret is read from standard input or from a file. As an argument, it would appear in the
-/// list of processes and in the shell's history. A password ends the account's sessions.
+/// list of processes and in the shell's history. Adding a password ends the account's sessions.
 #[derive(Debug, Args)]
 pub(crate) struct Add {
     /// Id of the account.
@@ -32,7 +32,7 @@ pub(crate) struct Add {
     /// File with the secret (`-`: standard input).
     #[arg(long, value_name = "FILE", default_value = "-")]
     from: PathBuf,
-    /// Name by which its owner knows it, such as iPhone.
+    /// Name that the user sees for the credential, such as iPhone.
     #[arg(long, value_name = "NAME", default_value = "")]
     display_name: String,
     #[command(flatten)]

@@ -12,7 +12,7 @@ pub(super) enum Kind {
     PasswordHash,
     /// Passkey: a JSON object with the fields of the message Passkey, bytes in Base64.
     Passkey,
-    /// Secret of an authenticator app, in Base32 or as an otpauth:// address.
+    /// TOTP secret of an authenticator app (MFA), in Base32 or as an otpauth:// URI.
     Totp,
     /// Hashes of recovery codes, one per line.
     RecoveryCodes,

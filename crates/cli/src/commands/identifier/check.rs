@@ -12,7 +12,7 @@ use crate::terminal::output;
 
 /// Show whether an identifier is free, taken or in quarantine.
 ///
-/// The result says whose it is or was, so do not pass it on to strangers.
+/// The result names the current or former owner, so do not show it to end users.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// The identifier, such as email=ada@example.com.

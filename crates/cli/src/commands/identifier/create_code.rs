@@ -14,9 +14,9 @@ use crate::terminal::args::{Change, Global, duration_with_unit, token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Create a code with which an identifier of an account can be verified.
+/// Create a verification code for an identifier of an account.
 ///
-/// Send the code to the identifier, for example as part of a link. `redeem-code` takes it back.
+/// Send the code to the identifier, for example as part of a link. `redeem-code` redeems it.
 #[derive(Debug, Args)]
 pub(crate) struct CreateCode {
     /// Id of the account.

@@ -33,16 +33,17 @@ pub(crate) async fn run(command: &Identifier, global: &Global) -> Result<(), Fai
 /// What redeeming a code does, besides verifying its identifier.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum Purpose {
-    /// Nothing else.
+    /// Only verify the identifier.
     #[default]
     Verify,
-    /// Nothing else, but the login service lets the person in.
+    /// Only verify the identifier. The login service then logs the user in.
     LogIn,
     /// Sets the password.
     SetPassword,
-    /// Adds the identifier, perhaps in place of another one.
+    /// Adds the identifier, optionally in place of another one.
     NewIdentifier,
-    /// Undoes a deletion, adds the identifier even from a quarantine, and may set the password.
+    /// Recovers the account: undoes a deletion, adds the identifier even if it is in quarantine,
+    /// and may set the password.
     Return,
 }
 

@@ -13,7 +13,7 @@ use crate::commands::account::show;
 use crate::terminal::args::{Change, Global, NoSecret};
 use crate::terminal::exit::Failure;
 
-/// Verify the identifier for which a code was created, and carry out its purpose.
+/// Redeem a verification code: verify its identifier, and perform its purpose.
 ///
 /// The code is read from standard input or from a file. As an argument, it would appear in the list
 /// of processes and in the shell's history.

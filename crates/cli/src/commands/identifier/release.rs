@@ -11,7 +11,7 @@ use crate::terminal::output;
 
 /// End the quarantine of an identifier early, so that any account can take it.
 ///
-/// Needs --reason, which the change log keeps.
+/// Needs --reason, which is stored in the change log.
 #[derive(Debug, Args)]
 pub(crate) struct Release {
     /// Id of the account that had the identifier, as `holdfast identifier check` shows it.

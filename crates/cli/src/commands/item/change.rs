@@ -100,7 +100,7 @@ impl Put {
     }
 }
 
-/// Change the value or the expiry of an item, and keep the other. The item must exist.
+/// Change the value or the expiry of an existing item.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("value")))]
 #[command(group(ArgGroup::new("new").required(true).multiple(true).args(NEW)))]
@@ -201,8 +201,8 @@ fn json_text(path: &Path) -> Result<String, Failure> {
 /// Delete an item, or all items of an account or the realm in a collection.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id of the account. `-`: none in a collection of the realm, or else the one that has the
-    /// unique key.
+    /// Id of the account. Use `-` for a realm-owned collection, or to find the account by a unique
+    /// key.
     account: String,
     /// The collection.
     collection: String,
@@ -253,7 +253,7 @@ impl Delete {
     }
 }
 
-/// Show an item and delete it. Only one request gets it.
+/// Read and delete an item atomically, so that only one request gets it.
 #[derive(Debug, Args)]
 pub(crate) struct Take {
     #[command(flatten)]
@@ -280,7 +280,7 @@ impl Take {
     }
 }
 
-/// Add to a counter, and show its value. An absent item counts as 0.
+/// Add to a counter atomically, and show its value. An absent item counts as 0.
 ///
 /// An existing counter keeps its expiry.
 #[derive(Debug, Args)]
@@ -290,10 +290,10 @@ pub(crate) struct Add {
     /// What to add. May be negative.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     delta: i64,
-    /// Fail and change nothing if the sum would be less.
+    /// Fail and change nothing if the result would be less than this.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     minimum: Option<i64>,
-    /// Fail and change nothing if the sum would be greater.
+    /// Fail and change nothing if the result would be greater than this.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     maximum: Option<i64>,
     #[command(flatten)]

@@ -17,7 +17,8 @@ use crate::terminal::output;
 /// The longest request: all its values, with every byte escaped.
 const BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Check conditions, then change items and fields of up to 25 accounts: all or nothing.
+/// Run a transaction: check conditions, then change items and fields of up to 25 accounts
+/// atomically.
 ///
 /// The transaction is a request of ItemService/Transact as JSON. It may have ids in place of the
 /// names of accounts, and needs no `parent`. Its request id and context come from the options.

@@ -30,8 +30,8 @@ const LINE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Export the items of all accounts and of the realm as JSON Lines.
 ///
-/// Each item is exported as it is when its page is read. For a copy of one moment, use `holdfast
-/// backup`.
+/// This is not a consistent snapshot: each item is exported as it is when its page is read. For a
+/// snapshot, use `holdfast backup`.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// File to write (`-`: standard output). It appears only when it is complete, and only its
@@ -83,19 +83,19 @@ impl Export {
 
 /// Import items from JSON Lines, as `item export` writes them.
 ///
-/// The accounts and the collections must exist. An item that exists is left as it is. A repeat
-/// skips the lines that are complete, so it does not bring back an item that was taken since.
+/// The accounts and the collections must exist. An existing item is left as it is. Running the
+/// command again skips the completed lines, so it does not bring back an item that was taken since.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// File to read (`-`: standard input).
     file: PathBuf,
-    /// File that remembers the completed lines. Default: FILE.imported, and none for a pipe.
+    /// File that records the completed lines. Default: FILE.imported, and none for a pipe.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     /// Write rejected lines to this file, as `holdfast import` does.
     #[arg(long, value_name = "FILE")]
     rejects: Option<PathBuf>,
-    /// Check only the form of each line, and send nothing to the cluster.
+    /// Only validate the format of each line, and send nothing to the cluster.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

@@ -7,7 +7,7 @@ use super::show;
 use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 
-/// Show the rules of the realm, and what it stores.
+/// Show the realm's rules and its storage usage.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     #[command(flatten)]

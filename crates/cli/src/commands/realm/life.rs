@@ -53,7 +53,7 @@ pub(super) async fn list(global: &Global) -> Result<(), Failure> {
 /// Create an empty realm. Other commands use it with `--realm NAME`.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Its name: lower-case letters, digits and hyphens.
+    /// Name of the realm: lower-case letters, digits and hyphens.
     name: String,
     /// Copy the rules and collections of this realm, but no data.
     #[arg(long, value_name = "REALM", value_parser = not_empty)]
@@ -80,13 +80,13 @@ impl Create {
 
 /// Delete a realm with all its accounts and items.
 ///
-/// Its calls fail at once. Its data is purged after the grace period. Until then, `undelete` brings
-/// it back.
+/// Calls to the realm fail immediately. Its data is purged after the grace period. Until then,
+/// `undelete` restores it.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Its name.
+    /// Name of the realm.
     name: String,
-    /// Its name once more.
+    /// The realm's name again, as a confirmation.
     #[arg(long, value_name = "NAME")]
     confirm: String,
     /// How long the deletion can be undone. 0s: not at all.
@@ -113,7 +113,7 @@ impl Delete {
 /// Undo the deletion of a realm whose purge has not begun.
 #[derive(Debug, Args)]
 pub(crate) struct Undelete {
-    /// Its name.
+    /// Name of the realm.
     name: String,
     #[command(flatten)]
     why: Why,
@@ -131,15 +131,15 @@ impl Undelete {
     }
 }
 
-/// Log out everybody in a realm.
+/// Log out all users of a realm.
 ///
 /// This ends the sessions in all its collections that are declared with --sessions, and changes all
-/// session stamps. It names what it does not reach, such as plain collections.
+/// session stamps. The output lists what it cannot end, such as sessions in plain collections.
 #[derive(Debug, Args)]
 pub(crate) struct EndSessions {
-    /// Its name.
+    /// Name of the realm.
     name: String,
-    /// Its name once more.
+    /// The realm's name again, as a confirmation.
     #[arg(long, value_name = "NAME")]
     confirm: String,
     #[command(flatten)]

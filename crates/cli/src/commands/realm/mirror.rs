@@ -6,11 +6,11 @@ use holdfast_client::v1;
 use crate::terminal::args::{Global, Why, not_empty};
 use crate::terminal::exit::Failure;
 
-/// Say whether the realm or another database takes the writes.
+/// Set whether the realm accepts writes, or mirrors another database during a migration.
 ///
 /// A mirrored realm changes only through `holdfast import --mode mirror`, and refuses other changes
-/// of accounts. Each call ends the imports that are running. For PostgreSQL, use `holdfast move`
-/// instead: it also makes sure that only one side takes writes.
+/// of accounts. This command ends the imports that are running. For PostgreSQL, use `holdfast move`
+/// instead: it also makes sure that only one side accepts writes.
 #[derive(Debug, Args)]
 pub(crate) struct Mirror {
     /// A name for the other database.
@@ -19,13 +19,13 @@ pub(crate) struct Mirror {
     /// The caller that imports. Default: the caller of this command.
     #[arg(long, value_name = "CALLER")]
     importer: Option<String>,
-    /// The realm takes the writes, and the other database follows its changes.
+    /// Cut over: the realm accepts the writes, and the other database follows its changes.
     #[arg(long)]
     switched: bool,
-    /// The realm's name once more. A new source needs that if the realm has accounts.
+    /// The realm's name again, as a confirmation. A new source needs it if the realm has accounts.
     #[arg(long, value_name = "REALM")]
     confirm: Option<String>,
-    /// End the move. The realm takes the writes.
+    /// End the migration. The realm accepts the writes.
     #[arg(long, conflicts_with_all = ["source", "importer", "switched"])]
     end: bool,
     #[command(flatten)]

@@ -22,7 +22,7 @@ pub(crate) enum Realm {
     Update(Box<update::Update>),
     Share(share::Share),
     Mirror(mirror::Mirror),
-    /// List all realms, with what they store.
+    /// List all realms, with their storage usage.
     List,
     Create(life::Create),
     Delete(life::Delete),

@@ -9,17 +9,17 @@ use crate::terminal::args::{Global, Why, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
-/// Limit how much of the cluster the realm, or one of its callers, may use.
+/// Set the rate limit and the storage quota of the realm, or of one of its callers.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
 pub(crate) struct Share {
     /// Limit this caller instead of the whole realm. `*`: each caller without limits of its own.
     #[arg(long, value_name = "CALLER", value_parser = not_empty)]
     of: Option<String>,
-    /// Requests per second to each node. 0: no limit.
+    /// Rate limit, in requests per second to each node. 0: no limit.
     #[arg(long, value_name = "COUNT", group = "limit")]
     requests_per_second_max: Option<u32>,
-    /// Stored bytes. 0: no limit.
+    /// Storage quota, in bytes. 0: no limit.
     #[arg(long, value_name = "BYTES", group = "limit")]
     stored_bytes_max: Option<u64>,
     /// Remove the caller's own limits, so that those of `*` apply to it.

@@ -22,14 +22,14 @@ pub(crate) struct Update {
     /// How long a removed identifier is reserved before another account can claim it, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = time)]
     quarantine: Option<Time>,
-    /// Another quarantine for one kind of identifier, such as phone=90d. Nothing after the = ends
-    /// the exception. May be repeated.
+    /// A different quarantine for one kind of identifier, such as phone=90d. An empty value removes
+    /// it. May be repeated.
     #[arg(long, value_name = "KIND=TIME", value_parser = quarantine_of)]
     quarantine_of: Vec<(String, Option<Duration>)>,
     /// How long a deleted account can be restored, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = time)]
     deletion_grace: Option<Time>,
-    /// Maximum age of a request id, such as 1h.
+    /// Maximum age of a request id, such as 1h. Retries within this window are idempotent.
     #[arg(long, value_name = "TIME", value_parser = time)]
     request_window: Option<Time>,
     /// Maximum size of an account record.
@@ -52,13 +52,14 @@ pub(crate) struct Update {
     /// Approximate maximum size of the changes kept.
     #[arg(long, value_name = "BYTES")]
     change_log_bytes_max: Option<u64>,
-    /// Whether an account takes an identifier that it has verified from an account that has not.
+    /// Whether an account that verifies an identifier takes it from an account that has not
+    /// verified it.
     #[arg(long, value_name = "BOOL")]
     displace_unverified: Option<bool>,
     /// Restrict an account after this many failed logins in a row. 0: never.
     #[arg(long, value_name = "COUNT")]
     login_failures_max: Option<u32>,
-    /// How long that restriction lasts, such as 15m.
+    /// How long the restriction after failed logins lasts, such as 15m.
     #[arg(long, value_name = "TIME", value_parser = time)]
     login_lockout: Option<Time>,
     /// Whether a login may have a passkey counter of 0 although the stored one is higher.
@@ -72,7 +73,7 @@ pub(crate) struct Update {
     /// attributes.plan. May be repeated. The index is built in the background.
     #[arg(long, value_name = "FIELD", value_parser = not_empty)]
     add_search_index: Vec<String>,
-    /// Field by which accounts need not be found any more. May be repeated.
+    /// Field whose search index to drop. May be repeated.
     #[arg(long, value_name = "FIELD", value_parser = not_empty)]
     drop_search_index: Vec<String>,
     /// Change only if the rules still have this etag. Default: their etag when the command begins.

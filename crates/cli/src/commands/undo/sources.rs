@@ -17,7 +17,7 @@ use crate::terminal::exit::{Exit, Failure};
 /// The backups, and their keys.
 #[derive(Debug, Args)]
 pub(crate) struct Sources {
-    /// Folder or bucket of the cluster's scheduled backups.
+    /// The backup location (directory or bucket) of the cluster's scheduled backups.
     #[arg(value_name = "PLACE")]
     place: String,
     /// File with the key that encrypts the backups. May be repeated, if the key was changed.
@@ -28,7 +28,7 @@ pub(crate) struct Sources {
         help_heading = "Keys"
     )]
     key_file: Vec<PathBuf>,
-    /// Read files that are not encrypted, although a key is given. Nothing proves who wrote them.
+    /// Read unencrypted files although a key is given. Such files are not authenticated.
     #[arg(long, help_heading = "Keys")]
     allow_unencrypted: bool,
     /// File with the root key. Only credentials and items need it.
@@ -39,7 +39,7 @@ pub(crate) struct Sources {
         help_heading = "Keys"
     )]
     root_key_file: Option<PathBuf>,
-    /// Use the root keys that this configuration of a node names.
+    /// Use the root keys from this node configuration file.
     #[arg(long, value_name = "CONFIG", help_heading = "Keys")]
     root_key_of: Option<PathBuf>,
 }

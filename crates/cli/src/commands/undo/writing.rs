@@ -18,7 +18,7 @@ use crate::terminal::progress;
 /// Whether and how fast to write.
 #[derive(Debug, Args)]
 pub(crate) struct Writing {
-    /// Make the changes. Without this, they are only shown.
+    /// Apply the changes. Without this, the command is a dry run.
     #[arg(long, help_heading = "Change")]
     pub(crate) apply: bool,
     /// Change at most this many accounts per second.

@@ -21,7 +21,7 @@ pub(super) struct Layout {
     /// The pods of the voters, in all regions.
     #[arg(long, value_name = "POD,…", value_delimiter = ',', required = true)]
     voters: Vec<String>,
-    /// The pods of the spares and read replicas, in all regions.
+    /// The pods of the standbys and read replicas, in all regions.
     #[arg(long, value_name = "POD,…", value_delimiter = ',')]
     others: Vec<String>,
 }
