@@ -15,7 +15,7 @@ use crate::terminal::progress::{self, is_visible, thousands};
 
 /// Benchmark the cluster.
 ///
-/// Creates accounts in the realm, with ids that begin with `bench-`, and does not delete them. Do
+/// Creates accounts in the realm, with IDs that begin with `bench-`, and does not delete them. Do
 /// not run it against a production cluster. The same options repeat the same operations on the same
 /// accounts.
 #[derive(Debug, Args)]

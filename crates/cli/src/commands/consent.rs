@@ -29,7 +29,7 @@ pub(crate) enum Consent {
 
 #[derive(Debug, Args)]
 pub(crate) struct Decision {
-    /// Id of the account.
+    /// ID of the account.
     account: String,
     /// The purpose, as `holdfast purpose list` shows it.
     purpose: String,
@@ -46,7 +46,7 @@ pub(crate) struct Decision {
 /// List the consent decisions of an account, oldest first.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id of the account.
+    /// ID of the account.
     account: String,
     #[command(flatten)]
     freshness: Freshness,
@@ -57,7 +57,7 @@ pub(crate) struct List {
 /// Exits with code 3 if no account has a key, and with 7 if only some have one.
 #[derive(Debug, Args)]
 pub(crate) struct Key {
-    /// Ids of up to 100 accounts.
+    /// IDs of up to 100 accounts.
     #[arg(required = true, value_name = "ACCOUNT")]
     accounts: Vec<String>,
     /// The purpose.

@@ -72,7 +72,7 @@ pub(crate) struct Export {
     /// May be repeated. By default, all states except deleted are included.
     #[arg(long, value_name = "STATE", value_parser = state)]
     state: Vec<v1::AccountState>,
-    /// Include everything that `import --restore` can restore: also the ids of purged accounts, so
+    /// Include everything that `import --restore` can restore: also the IDs of purged accounts, so
     /// that they are not used again, and the time each attribute was set. Needs the JSON format.
     #[arg(long, conflicts_with = "state")]
     restorable: bool,

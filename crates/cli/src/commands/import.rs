@@ -1,7 +1,7 @@
 //! `holdfast import`: imports accounts from a file, each exactly once.
 //!
 //! The index of an account in the import is its line number, so the same file with the same import
-//! id continues where an earlier run stopped. For a file, the id is kept in `FILE.import-id` until
+//! ID continues where an earlier run stopped. For a file, the ID is kept in `FILE.import-id` until
 //! the import is complete, so running the same command again resumes it. The progress of the report
 //! is stored beside it as well. The crate `holdfast-import` reads the file and keeps the report.
 
@@ -45,7 +45,7 @@ pub(crate) struct Import {
     /// File to import (`-`: standard input).
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// UUIDv7 of the import. Use the same id to resume it. If not given, an id is generated. For a
+    /// UUIDv7 of the import. Use the same ID to resume it. If not given, an ID is generated. For a
     /// file, it is kept in FILE.import-id until the import is complete, so that running the same
     /// command again resumes it.
     #[arg(long, value_name = "UUID", value_parser = import_id)]
@@ -232,7 +232,7 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
     }
     let generation = realm::generation(import.mode, input.realm.as_ref())?;
     let is_file = matches!(input.source, Source::File { .. });
-    // An id that was given is compared with the file, too, if it is stored beside it.
+    // An ID that was given is compared with the file, too, if it is stored beside it.
     let id_file = (is_file && !compares)
         .then(|| beside(&import.file, ".import-id"))
         .filter(|id_file| import.import_id.is_none_or(|id| is_saved(id_file, id)));

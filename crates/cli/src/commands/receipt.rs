@@ -33,7 +33,7 @@ pub(crate) enum Receipt {
 /// Store the output as it is, such as with `> receipt.txt`. Any change breaks the signature.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(required_unless_present = "whole_realm")]
     account: Option<String>,
     /// Get the receipt for the purged realm that --realm names.

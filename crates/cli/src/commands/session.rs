@@ -44,7 +44,7 @@ pub(crate) enum Session {
 /// The sessions of one account.
 #[derive(Debug, Args)]
 pub(crate) struct Of {
-    /// Id of the account.
+    /// ID of the account.
     account: String,
     /// A collection that is declared with --sessions.
     collection: String,

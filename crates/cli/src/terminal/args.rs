@@ -72,7 +72,7 @@ pub(crate) struct Global {
     pub(crate) realm: String,
 
     /// Name of the caller, used if there is no client certificate. A retry must use the same name,
-    /// because request ids belong to a caller.
+    /// because request IDs belong to a caller.
     #[arg(
         long,
         global = true,
@@ -229,7 +229,7 @@ impl Global {
         format!("realms/{}", self.realm)
     }
 
-    /// Resource name of an account. `account` is its id or already the full name.
+    /// Resource name of an account. `account` is its ID or already the full name.
     pub(crate) fn account_name(&self, account: &str) -> String {
         if account.starts_with("realms/") {
             account.to_owned()
@@ -242,7 +242,7 @@ impl Global {
 /// Who requested a change, and why. Both are stored in the change log.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Why {
-    /// Opaque id of the person or service that requested the change.
+    /// Opaque ID of the person or service that requested the change.
     #[arg(long, value_name = "ID", help_heading = "Change")]
     pub(crate) actor: Option<String>,
     /// Reason for the change. Must not contain personal data.
@@ -268,7 +268,7 @@ impl Why {
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Change {
     /// UUIDv7 of this request, which makes it idempotent. To learn the result of an earlier
-    /// attempt, retry the command with the same id. Generated if not given.
+    /// attempt, retry the command with the same ID. Generated if not given.
     #[arg(long, value_name = "UUID", value_parser = not_empty, help_heading = "Change")]
     request_id: Option<String>,
     #[command(flatten)]
@@ -276,7 +276,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// The request id to send with the change.
+    /// The request ID to send with the change.
     pub(crate) fn request_id(&self) -> String {
         sent::request_id(self.request_id.as_deref())
     }

@@ -32,7 +32,7 @@ pub(crate) enum Exit {
     Conflict = 4,
     /// No node was able to answer in time, and nothing was changed.
     Unavailable = 5,
-    /// The change may or may not have been applied. Repeat the command with the request id that was
+    /// The change may or may not have been applied. Repeat the command with the request ID that was
     /// printed.
     UnknownOutcome = 6,
     /// The command completed, but some items were rejected.
@@ -152,7 +152,7 @@ impl Failure {
         }
     }
 
-    /// Whether running the same command again can succeed, with the same request id if it has one.
+    /// Whether running the same command again can succeed, with the same request ID if it has one.
     fn is_retryable(&self) -> bool {
         match &self.cause {
             Some(cause) => cause.is_retryable(),

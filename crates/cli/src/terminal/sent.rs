@@ -1,14 +1,14 @@
-//! The request id of the change that this command has sent.
+//! The request ID of the change that this command has sent.
 //!
 //! A node may carry out a change although the command that sent it has been interrupted. Repeating
-//! the command under a new request id could then create a second account. So the id is generated
+//! the command under a new request ID could then create a second account. So the ID is generated
 //! here, not in the client, and the message after an interruption can name it.
 
 use std::sync::OnceLock;
 
 use holdfast_client::new_request_id;
 
-/// Set once a change is about to be sent. A command sends at most one with a request id.
+/// Set once a change is about to be sent. A command sends at most one with a request ID.
 static SENT: OnceLock<Sent> = OnceLock::new();
 
 struct Sent {
@@ -16,7 +16,7 @@ struct Sent {
     is_new: bool,
 }
 
-/// The request id for a change that is about to be sent: the given one, or a new one.
+/// The request ID for a change that is about to be sent: the given one, or a new one.
 pub(crate) fn request_id(given: Option<&str>) -> String {
     let request_id = given.map_or_else(|| new_request_id().to_string(), str::to_owned);
     let _ = SENT.set(Sent {
@@ -26,12 +26,12 @@ pub(crate) fn request_id(given: Option<&str>) -> String {
     request_id
 }
 
-/// The request id that was sent, if any.
+/// The request ID that was sent, if any.
 pub(crate) fn last() -> Option<&'static str> {
     SENT.get().map(|sent| sent.request_id.as_str())
 }
 
-/// Whether this request id was generated here, so that no earlier command can have used it.
+/// Whether this request ID was generated here, so that no earlier command can have used it.
 pub(crate) fn is_new(request_id: &str) -> bool {
     SENT.get()
         .is_some_and(|sent| sent.is_new && sent.request_id == request_id)

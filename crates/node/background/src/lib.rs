@@ -1,7 +1,7 @@
-//! Starts the tasks of a node besides requests. Each is a loop of its own that ends with the node.
+//! Starts the background tasks of a node. Each is a separate loop that ends with the node.
 //!
-//! Rust compiles an `async fn` in the crate that polls it. So the code of all these tasks is made
-//! here, at the same time as that of the handlers, and a change of a handler does not touch it.
+//! Rust compiles an `async fn` in the crate that polls it. So this crate compiles all these tasks
+//! in parallel with the handlers, and a change to a handler does not rebuild them.
 #![forbid(unsafe_code)]
 
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::BULK_WIDTH;
 use holdfast_node_calls::audit;
-use holdfast_node_duties::runner::Place::{EveryNode, Leader, UnfencedLeader};
-use holdfast_node_duties::runner::{Duty, Place};
+use holdfast_node_duties::runner::RunsOn::{EveryNode, Leader, UnfencedLeader};
+use holdfast_node_duties::runner::{Duty, RunsOn};
 use holdfast_node_duties::{
     TICK, backups, certificates, due, expiry, fence, founding, indexing, log_clock, privacy, realms,
     retention, scrubbing, stopping, upgrades,
@@ -33,19 +33,19 @@ use tokio::task::JoinHandle;
 const SWEEP: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
 const TRIM: Duration = Duration::from_secs(30);
-/// Pause of the duties that requests wait for.
+/// The pause between rounds of the tasks that requests wait for.
 const SOON: Duration = Duration::from_millis(100);
 
-/// One round of a duty.
+/// One round of a background task.
 type Round = for<'a> fn(&'a Observer, &'a Duty) -> BoxFuture<'a, Result<(), Failure>>;
-/// A duty: its name in status and metrics, its nodes, the pause after a round, the lane of its
-/// steps, and the round.
-type Row = (&'static str, Place, Duration, fn() -> Lane, Round);
+/// A background task: its name in status and metrics, the nodes that run it, the pause after a
+/// round, the lane of its steps, and the round.
+type Row = (&'static str, RunsOn, Duration, fn() -> Lane, Round);
 
 #[rustfmt::skip]
 const DUTIES: &[Row] = &[
     ("default_realm", Leader, SOON, Lane::deferrable,
-        |_, duty| founding::found_realm(&duty.writer).boxed()),
+        |_, duty| founding::create_default_realm(&duty.writer).boxed()),
     ("log_clock", Leader, SOON, Lane::deferrable,
         |_, duty| log_clock::keep(&duty.writer).boxed()),
     ("due_changes", UnfencedLeader, SWEEP, Lane::with_deadline,
@@ -71,7 +71,7 @@ const DUTIES: &[Row] = &[
     ("leader_handover", Leader, TICK, Lane::deferrable,
         |parts, _| contacts::hand_over_if_unreachable(&parts.members).boxed()),
     ("rebuilt_nodes", Leader, TICK, Lane::deferrable,
-        |parts, _| rebuilding::bring_back(&parts.members).boxed()),
+        |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
     ("upgrade", Leader, SWEEP, Lane::deferrable,
         |_, duty| feature_level::finalize_in_time(&duty.writer).boxed()),
     ("upgrade_counts", Leader, SWEEP, Lane::deferrable,
@@ -94,7 +94,8 @@ const DUTIES: &[Row] = &[
         |_, duty| scrubbing::round(duty).boxed()),
 ];
 
-/// Starts all duties. A panic in one is fatal, because the node would slowly degrade without it.
+/// Starts all background tasks. A panic in one is fatal, because the node would slowly degrade
+/// without it.
 pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     let Observer {
         node,
@@ -108,8 +109,8 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     let mut tasks = Vec::new();
     let mut spawn =
         |what, task: BoxFuture<'static, ()>| tasks.push(tokio::spawn(node.fatal.clone().guard(what, task)));
-    for &(name, place, pause, lane, round) in DUTIES {
-        let (parts, duty) = (parts.clone(), parts.duties.add(name, place, lane(), writer));
+    for &(name, runs_on, pause, lane, round) in DUTIES {
+        let (parts, duty) = (parts.clone(), parts.duties.add(name, runs_on, lane(), writer));
         spawn(
             name,
             async move { duty.repeat(pause, || round(&parts, &duty)).await }.boxed(),
@@ -173,7 +174,7 @@ async fn recover(shard: Arc<Shard>) {
     }
 }
 
-/// Keeps the budget for bulk work up to date.
+/// Adjusts the budget for bulk work once per period.
 async fn steer(shard: Arc<Shard>) {
     let mut steering = Steering::default();
     loop {
@@ -181,7 +182,7 @@ async fn steer(shard: Arc<Shard>) {
         tokio::time::sleep(budget::PERIOD).await;
         let conditions = Conditions {
             backlog: shard.engine.backlog(),
-            // An idle cluster has entries for its clock and its audit log.
+            // Even an idle cluster has a few entries, for its clock and its audit log.
             follows_changes: !shard.leadership().is_me && shard.group.applied_index() > applied + 2,
         };
         steering.steer(&shard.node.budget, conditions);

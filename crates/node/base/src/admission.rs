@@ -1,17 +1,18 @@
-//! Admission: the limits of the work that a node does at once.
+//! Admission control: limits how much work a node does concurrently.
 //!
 //! Under overload, an unbounded queue first makes a node slow and then gets it killed for lack of
 //! memory. So work needs a permit. The number of permits is limited, and so is the memory for all
 //! admitted work. If no permit is free, the work is refused immediately, with RESOURCE_EXHAUSTED
 //! and a hint when to retry. Reads, mutations and streams are counted separately, so that a flood
-//! of one kind does not take the places of the others. Raft's traffic needs no permit.
+//! of one kind does not starve the others. Raft's traffic needs no permit.
 //!
-//! An import fills any memory that it is offered, and holds it while it gives way to requests. So
-//! all imports together get only a part.
+//! An import uses all the memory that it is offered, and holds it while it yields to requests. So
+//! all imports together get only a fraction of the budget.
 //!
-//! A small request can have a large answer. A read that never waits has only a thread's worth of
-//! memory, and the transport counts its answer next. A read that waits must first count what it has
-//! so far, as a [`Draft`]. The size of rows in files is unknown, so their number is limited.
+//! A small request can have a large response. A read that never waits holds memory for at most one
+//! response per thread, until the transport accounts for it. A read that waits must first reserve
+//! memory for its partial response, as a [`Draft`]. The size of rows on disk is not known in
+//! advance, so the number of concurrent fetches is limited instead.
 
 use std::sync::Arc;
 
@@ -24,13 +25,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireEr
 use crate::failure::Failure;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
-/// The items of imports may take one part in this many of the memory.
+/// Imports may use the memory budget divided by this.
 const IMPORT_PARTS: u32 = 4;
-/// Drafts get one part in this many of the same amount, because encoding one makes a second copy.
+/// Partial responses may use the memory budget divided by this, because encoding copies them.
 const DRAFT_PARTS: u32 = 2;
-/// A draft of up to this size is not counted, so that large ones cannot harm ordinary reads.
+/// A partial response up to this size needs no reservation, so large ones cannot block small reads.
 pub const SMALL_DRAFT_BYTES: usize = 16 << 10;
-/// This many rows may be fetched at once even with a small budget, to keep a disk busy.
+/// The minimum limit of concurrent row fetches. It keeps a disk busy even with a small budget.
 const FETCHED_ROWS_MIN: usize = 256;
 
 /// A kind of work that needs a permit.
@@ -42,8 +43,7 @@ pub enum Work {
     Write,
     /// An import or an export, for as long as it runs.
     Stream,
-    /// A stream of changes, for as long as it runs. There may be more of them than of other
-    /// streams, because each uses little.
+    /// A change stream, for as long as it runs. These are cheap, so they have a higher limit.
     Watch,
     /// Work that needs only memory: a batch, whose calls have their own permits, or an item of an
     /// import that another node has admitted. If items counted as mutations, the imports of other
@@ -86,23 +86,23 @@ pub struct Admission {
     writes: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     watches: Arc<Semaphore>,
-    /// In KiB, because a semaphore counts to 2^29 only.
+    /// The memory budget. In KiB, because a semaphore counts to 2^29 only.
     kibibytes: Arc<Semaphore>,
     kibibytes_max: u32,
-    /// Those of `kibibytes` that imports may still take.
+    /// The part of `kibibytes` that imports may still use.
     imports: Arc<Semaphore>,
-    /// KiB for drafts. They are counted apart, so that large answers take no memory from requests.
+    /// KiB for partial responses. A separate pool, so large responses take no memory from requests.
     drafts: Arc<Semaphore>,
-    /// The rows that reads may fetch from files at once: one for each MiB of the budget, because a
-    /// row may be that large.
+    /// Limits the rows that reads fetch from disk concurrently. It grows with the memory budget,
+    /// because a row may be as large as a MiB.
     fetched_rows: Semaphore,
 }
 
-/// The memory of an answer that is not complete. Dropping it releases it.
+/// The memory reserved for a partial response. It is released on drop.
 #[derive(Debug, Default)]
 pub struct Draft(Option<OwnedSemaphorePermit>);
 
-/// The permit for one piece of work. Dropping it releases it.
+/// The permit for one piece of work. It is released on drop.
 #[derive(Debug)]
 pub struct Permit {
     _count: Option<OwnedSemaphorePermit>,
@@ -110,6 +110,7 @@ pub struct Permit {
 }
 
 impl Admission {
+    /// Sizes the permit pools from the `[limits]` settings.
     pub fn new(limits: &LimitsSection) -> Self {
         let kibibytes_max = u32::try_from(limits.in_flight_bytes_max() / 1024)
             .unwrap_or(u32::MAX)
@@ -156,8 +157,8 @@ impl Admission {
         })
     }
 
-    /// Memory for more items of an admitted import, if it is free now.
-    pub fn room_now(&self, bytes: usize) -> Option<Permit> {
+    /// Reserves memory for more items of an admitted import. `None`: not enough is free.
+    pub fn try_reserve_for_import(&self, bytes: usize) -> Option<Permit> {
         let kibibytes = self.kibibytes_of(bytes);
         let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
         let part = self.imports.clone().try_acquire_many_owned(part).ok()?;
@@ -168,11 +169,11 @@ impl Admission {
         })
     }
 
-    /// Like [`Self::room_now`], but waits until the memory is free. The wait slows down only the
-    /// caller of the stream. If the stream already holds memory, it must continue the work that
-    /// holds it during the wait. Otherwise several streams could wait for each other's memory
-    /// indefinitely.
-    pub async fn wait_for_room(&self, bytes: usize) -> Permit {
+    /// Like [`Self::try_reserve_for_import`], but waits until the memory is free. The wait slows
+    /// down only the caller of the stream. If the stream already holds memory, it must continue the
+    /// work that holds it during the wait. Otherwise several streams could wait for each other's
+    /// memory indefinitely.
+    pub async fn reserve_for_import(&self, bytes: usize) -> Permit {
         let kibibytes = self.kibibytes_of(bytes);
         let unclosed = "the semaphores are never closed";
         let part = kibibytes.min(self.kibibytes_max / IMPORT_PARTS);
@@ -194,10 +195,10 @@ impl Admission {
         }
     }
 
-    /// Lets a draft grow to `bytes`.
+    /// Grows the reservation of a partial response to `bytes`.
     ///
     /// # Errors
-    /// If the memory is not free now. Drafts that waited for each other would never end.
+    /// `Overloaded` if the memory is not free. Waiting for it could deadlock two partial responses.
     pub fn grow(&self, draft: &mut Draft, bytes: usize) -> Result<(), Failure> {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let wanted = bytes
@@ -220,16 +221,17 @@ impl Admission {
         Ok(())
     }
 
-    /// Waits until a read may fetch this many rows from files. It must hold no other such permit.
+    /// Waits until a read may fetch this many rows from disk. The read must not already hold such a
+    /// permit, or it could deadlock.
     pub async fn wait_to_fetch(&self, rows: usize) -> SemaphorePermit<'_> {
         let rows = u32::try_from(rows.min(FETCHED_ROWS_MIN)).unwrap_or(u32::MAX);
         let permit = self.fetched_rows.acquire_many(rows).await;
         permit.expect("the semaphores are never closed")
     }
 
-    /// The memory that a request costs: its message, and about as much again for what is made from
-    /// it. A request that costs more than the whole budget takes all of it. Otherwise it would wait
-    /// indefinitely, and block all requests behind it.
+    /// The memory that a request costs: its message, and about as much again for the values decoded
+    /// from it. A request that costs more than the whole budget takes all of it. Otherwise it would
+    /// wait indefinitely, and block all requests behind it.
     fn kibibytes_of(&self, bytes: usize) -> u32 {
         u32::try_from(bytes / 512 + 1)
             .unwrap_or(u32::MAX)
@@ -296,8 +298,8 @@ mod tests {
             ..LimitsSection::default()
         };
         let admission = Admission::new(&limits);
-        let large = admission.wait_for_room(limits.max_message_bytes).await;
-        assert!(admission.room_now(1).is_none());
+        let large = admission.reserve_for_import(limits.max_message_bytes).await;
+        assert!(admission.try_reserve_for_import(1).is_none());
         drop(large);
         assert!(admission.admit(Work::Write, limits.max_message_bytes).is_ok());
     }
@@ -309,8 +311,8 @@ mod tests {
             ..LimitsSection::default()
         };
         let admission = Admission::new(&limits);
-        let jobs: Vec<_> = std::iter::from_fn(|| admission.room_now(512 << 10)).collect();
-        let mut next = std::pin::pin!(admission.wait_for_room(512 << 10));
+        let jobs: Vec<_> = std::iter::from_fn(|| admission.try_reserve_for_import(512 << 10)).collect();
+        let mut next = std::pin::pin!(admission.reserve_for_import(512 << 10));
         assert!(futures::poll!(&mut next).is_pending());
         assert!(admission.admit(Work::Write, 4 << 20).is_ok());
         drop(jobs);
@@ -336,7 +338,7 @@ mod tests {
         assert_eq!(refusal.reason(), Reason::Overloaded);
         assert!(admission.admit(Work::Write, 4 << 20).is_ok());
         drop(drafts);
-        // Alone, a draft may be larger than the memory for all.
+        // A single partial response may exceed the whole pool.
         admission.grow(&mut next, 100 << 20).unwrap();
     }
 

@@ -9,29 +9,30 @@ use parking_lot::Mutex;
 /// How often an active alarm is logged again.
 const LOG_AGAIN_MS: u64 = 3_600_000;
 
-/// Something an operator should look at.
+/// A condition that an operator should look at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
+    /// The kind of alarm that the condition raises.
     pub kind: v1::AlarmKind,
     /// The other member that it concerns; `None`: this node.
     pub member: Option<NodeId>,
-    /// A description for people. It may change while the condition lasts.
+    /// A human-readable description. It may change while the condition lasts.
     pub what: String,
 }
 
 /// The alarms of a node.
 #[derive(Debug, Default)]
-pub struct Alarms(Mutex<Vec<Standing>>);
+pub struct Alarms(Mutex<Vec<ActiveAlarm>>);
 
 #[derive(Debug)]
-struct Standing {
+struct ActiveAlarm {
     condition: Condition,
     since: Millis,
     logged: Millis,
 }
 
-impl Standing {
-    fn is_of(&self, other: &Condition) -> bool {
+impl ActiveAlarm {
+    fn is_same_alarm(&self, other: &Condition) -> bool {
         (self.condition.kind, self.condition.member) == (other.kind, other.member)
     }
 }
@@ -40,17 +41,17 @@ impl Alarms {
     /// Replaces the active conditions with those found now. A condition that was already active
     /// keeps its start time. New conditions are logged, and those that last are logged again.
     pub fn update(&self, now: Millis, conditions: Vec<Condition>) {
-        let mut standing = self.0.lock();
-        let before = std::mem::take(&mut *standing);
+        let mut active = self.0.lock();
+        let before = std::mem::take(&mut *active);
         for ended in before
             .iter()
-            .filter(|known| !conditions.iter().any(|found| known.is_of(found)))
+            .filter(|known| !conditions.iter().any(|found| known.is_same_alarm(found)))
         {
             let Condition { kind, member, .. } = &ended.condition;
             tracing::info!(alarm = kind.as_str_name(), member, "an alarm has cleared");
         }
         for condition in conditions {
-            let known = before.iter().find(|known| known.is_of(&condition));
+            let known = before.iter().find(|known| known.is_same_alarm(&condition));
             let since = known.map_or(now, |known| known.since);
             let mut logged = known.map_or(now, |known| known.logged);
             let Condition { kind, member, what } = &condition;
@@ -70,7 +71,7 @@ impl Alarms {
                     "an alarm is still active"
                 );
             }
-            standing.push(Standing {
+            active.push(ActiveAlarm {
                 condition,
                 since,
                 logged,
@@ -79,14 +80,14 @@ impl Alarms {
     }
 
     /// The active alarms.
-    pub fn standing(&self) -> Vec<v1::Alarm> {
-        let standing = self.0.lock();
-        standing
+    pub fn active(&self) -> Vec<v1::Alarm> {
+        let active = self.0.lock();
+        active
             .iter()
-            .map(|standing| v1::Alarm {
-                kind: standing.condition.kind.into(),
-                message: standing.condition.what.clone(),
-                raise_time: Some(time::timestamp(standing.since)),
+            .map(|active| v1::Alarm {
+                kind: active.condition.kind.into(),
+                message: active.condition.what.clone(),
+                raise_time: Some(time::timestamp(active.since)),
             })
             .collect()
     }
@@ -109,11 +110,11 @@ mod tests {
         let alarms = Alarms::default();
         alarms.update(Millis(1_000), vec![condition(None, "9 MiB free")]);
         alarms.update(Millis(2_000), vec![condition(None, "8 MiB free")]);
-        let standing = alarms.standing();
-        assert_eq!(standing[0].message, "8 MiB free");
-        assert_eq!(standing[0].raise_time, Some(time::timestamp(Millis(1_000))));
+        let active = alarms.active();
+        assert_eq!(active[0].message, "8 MiB free");
+        assert_eq!(active[0].raise_time, Some(time::timestamp(Millis(1_000))));
         alarms.update(Millis(3_000), Vec::new());
-        assert!(alarms.standing().is_empty());
+        assert!(alarms.active().is_empty());
     }
 
     #[test]
@@ -122,7 +123,7 @@ mod tests {
         let of = |node| condition(Some(node), "it does not answer");
         alarms.update(Millis(1_000), vec![of(2)]);
         alarms.update(Millis(2_000), vec![of(2), of(3)]);
-        let raised: Vec<_> = alarms.standing().iter().map(|alarm| alarm.raise_time).collect();
+        let raised: Vec<_> = alarms.active().iter().map(|alarm| alarm.raise_time).collect();
         assert_eq!(raised, [1_000, 2_000].map(|at| Some(time::timestamp(Millis(at)))));
     }
 

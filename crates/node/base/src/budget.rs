@@ -1,13 +1,15 @@
-//! One budget for all work that is not a request: duties, imports, passes, backups and exports.
+//! One budget for all background work: maintenance tasks, imports, erasure compaction, backups and
+//! exports.
 //!
-//! Such *bulk work* goes in steps, and each step takes a [`Turn`]. The budget is a *width*: how
-//! many steps of one kind may be in progress on average. At 0.25, a step is followed by a rest of
-//! three times its length. Steps that write also get smaller, because requests wait behind them.
+//! Such *bulk work* runs in steps, and each step takes a [`Turn`]. The budget is a *width*: the
+//! average number of steps of one kind that may run concurrently. At 0.25, a step is followed by a
+//! pause of three times its length. Steps that write also get smaller, because requests queue
+//! behind them.
 //!
-//! The width is unlimited on an idle node. `steering` lowers it when requests take longer than
-//! usual, or when compaction falls behind. Each kind of work has a [`Lane`] with a minimum width,
-//! so none starves. Steps compute on threads of their own. An *urgent* step stands outside the
-//! budget: requests have caused it, so it gets the same rights.
+//! The width is unlimited on an idle node. `steering` lowers it when request latency rises, or when
+//! compaction falls behind. Each kind of work has a [`Lane`] with a minimum width, so none starves.
+//! Steps run on dedicated threads. An *urgent* step is exempt from the budget: requests have caused
+//! it, so it gets their priority.
 
 mod lane;
 mod steering;
@@ -24,58 +26,60 @@ use self::lane::Meter;
 pub use self::lane::{Lane, Turn};
 use self::steering::Latencies;
 pub use self::steering::{Conditions, PERIOD, Steering};
-pub use crate::host::give_way;
+pub use crate::host::yield_cpu;
 use crate::host::{self, Threads};
 use crate::lifecycle::Tasks;
 
-/// The part of the cores that exports may have beside requests. Sending their rows takes more CPU
-/// time outside the steps, and delays requests before their latency is measured.
+/// The fraction of the cores that exports may use while the node serves requests. Sending their
+/// rows costs more CPU time outside the steps, and delays requests before their latency is
+/// measured.
 const EXPORT_SHARE: f64 = 0.25;
 
 tokio::task_local! {
     static IS_URGENT: bool;
 }
 
-/// Takes a step. If it is urgent, it waits for no turn, and computes as soon as a request.
+/// Runs a step. An urgent step waits for no turn, and has the priority of a request.
 pub async fn urgent_if<T>(is_urgent: bool, step: impl Future<Output = T>) -> T {
     IS_URGENT.scope(is_urgent, step).await
 }
 
-/// Whether this task is in an urgent step.
+/// Whether the current task is running an urgent step.
 pub fn is_urgent() -> bool {
     IS_URGENT.try_with(|is_urgent| *is_urgent).unwrap_or(false)
 }
 
-/// How soon a computation is needed.
+/// The scheduling class of a computation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
-    /// It takes a turn in the lane of exports.
+    /// Low thread priority, throttled in the lane of exports.
     Lowest,
-    /// It takes a turn in the lane of scheduled backups.
+    /// Low thread priority, throttled in the lane of scheduled backups.
     Scheduled,
-    /// Requests get the cores first. It needs no turn, or its caller has one.
+    /// Low thread priority. The computation needs no turn, or its caller already has one.
     Low,
-    /// As soon as a request.
+    /// The same priority as a request.
     Normal,
 }
 
-/// The budget of a node.
+/// The node's budget for bulk work, and the threads that run that work.
 pub struct Budget {
-    /// The bits of an `f64`.
+    /// The current width, as the bits of an `f64`.
     width: AtomicU64,
-    /// The time in the steps of all lanes.
+    /// The time spent in the steps of all lanes.
     used: Mutex<Meter>,
     latencies: Latencies,
     cores: usize,
     exports: Lane,
     backups: Lane,
+    /// The lane in which all imports take turns.
     pub imports: Lane,
     threads: Threads,
 }
 
 impl Budget {
     /// Starts the threads. `worker_threads` is the setting with this name. Computations in progress
-    /// count as `tasks`, so that a stop of the node waits for them.
+    /// count as `tasks`, so that a shutdown waits for them.
     pub fn start(worker_threads: usize, tasks: Tasks) -> Self {
         let cores = host::cores(worker_threads);
         Budget {
@@ -90,7 +94,7 @@ impl Budget {
         }
     }
 
-    /// Infinite on an idle node.
+    /// How many steps of one kind may run concurrently, on average. Infinite on an idle node.
     pub fn width(&self) -> f64 {
         f64::from_bits(self.width.load(Ordering::Relaxed))
     }
@@ -101,8 +105,8 @@ impl Budget {
         ((self.width() * at_one) as usize).clamp(least, most)
     }
 
-    /// The priority for the computations of a step that has its turn. On an idle node, it need not
-    /// give way to other processes.
+    /// The priority for a step that has its turn. On an idle node, it need not yield to other
+    /// processes.
     pub fn priority(&self) -> Priority {
         if self.width().is_finite() && !is_urgent() {
             Priority::Low
@@ -111,18 +115,18 @@ impl Budget {
         }
     }
 
-    /// Counts a client's read, by the number of its method.
+    /// Records the latency of a client's read. `method` is the method's index.
     pub fn read_took(&self, method: usize, time: Duration) {
         self.latencies.add(method + 1, time);
     }
 
-    /// Counts a client's change on the leader, whichever node has received it.
+    /// Records the latency of a client's write on the leader, whichever node received it.
     pub fn write_took(&self, time: Duration) {
         self.latencies.add(0, time);
     }
 
-    /// Lends `state` to a thread that computes for about a millisecond. Returns the state and the
-    /// result.
+    /// Runs `compute` on a bulk thread, and returns the state and the result. It should take about
+    /// a millisecond.
     pub async fn run<S: Send + 'static, T: Send + 'static>(
         self: &Arc<Self>,
         priority: Priority,
@@ -132,8 +136,8 @@ impl Budget {
         if matches!(priority, Priority::Low | Priority::Normal) {
             return self.threads.run(priority, state, compute).await;
         }
-        // A task takes the turn, because a caller that is not polled would hold up its whole lane.
-        // Dropping the result ends the task.
+        // A spawned task takes the turn, because a caller that is not polled would block its whole
+        // lane. Dropping the handle cancels the task.
         let budget = self.clone();
         let step = async move {
             let lane = if priority == Priority::Scheduled {

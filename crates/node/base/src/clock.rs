@@ -1,5 +1,5 @@
-//! The production clock, and the guard that keeps a node with a wrong clock from stamping log
-//! entries.
+//! The system clock, and the guard against clock skew, which keeps a node with a wrong clock from
+//! timestamping log entries.
 //!
 //! Each change gets a *stamp* from the leader's clock, and the time in the newest stamp is the *log
 //! clock*. A leader whose clock is ahead would move the log clock ahead, too. So a node compares
@@ -10,8 +10,8 @@
 //! again.
 //!
 //! Until a quorum has agreed once since the start, the node moves the log clock by at most
-//! [`STEP_MS_MAX`]: after a power cut, a machine's clock may be years ahead. Clocks that are wrong
-//! together are the subject of [`steady_time`](super::steady_time).
+//! [`STEP_MS_MAX`]: after a power cut, a machine's clock may be years ahead.
+//! [`steady_time`](super::steady_time) handles the case that all clocks are wrong together.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -24,8 +24,8 @@ use tokio::time::Instant;
 use super::steady_time::STEP_MS_MAX;
 use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
 
-/// For how long after its time something may still be served or used, milliseconds. It covers the
-/// pause between two ticks of the log clock, and the usual difference between two nodes' clocks.
+/// How long after its expiry an item or code may still be served, in milliseconds. This covers the
+/// interval between two ticks of the log clock, and the usual skew between two nodes.
 pub const EXPIRY_LATE_MS_MAX: u64 = 1_000;
 
 /// The operating system's clock.
@@ -50,6 +50,7 @@ pub struct ClockGuard {
 }
 
 impl ClockGuard {
+    /// A guard that tolerates an offset of up to `offset_ms_max` from the peers' median.
     pub fn new(offset_ms_max: u64) -> Self {
         ClockGuard {
             offset_ms: AtomicI64::new(0),
@@ -58,9 +59,9 @@ impl ClockGuard {
         }
     }
 
-    /// Takes a round of measurements in a cluster of `voters`: how far the clock of each other
-    /// voter that answered is ahead of this one. `began` has this node's wall clock and monotonic
-    /// clock at the beginning of the round.
+    /// Records one round of clock comparisons in a cluster of `voters`. `ahead_ms` has the offset
+    /// of each other voter that answered. `began` has this node's wall clock and monotonic clock at
+    /// the start of the round.
     ///
     /// If as many clocks agree with this one as disagree, it is unclear which are wrong. Then the
     /// last result stays.
@@ -107,8 +108,8 @@ impl ClockGuard {
         believed && self.trusted()
     }
 
-    /// The cluster's time when this clock shows `now`, as well as this node can tell without the
-    /// log. A clock that was set back since a quorum agreed with it does not delay this time.
+    /// Estimates the cluster's time from the local time `now`, without the log. The estimate does
+    /// not go back if the local clock was set back after a quorum agreed with it.
     pub fn estimate(&self, now: Millis) -> Millis {
         if !self.trusted() {
             return Millis(now.0.saturating_add_signed(-self.offset_ms()));
@@ -119,7 +120,7 @@ impl ClockGuard {
         now.max(steady.unwrap_or(now))
     }
 
-    /// Why this node may not stamp. `None`: it may.
+    /// Why this node may not timestamp log entries. `None`: it may.
     pub fn fault(&self, now: Millis, log_clock: Millis) -> Option<String> {
         let offset_ms = self.offset_ms();
         if self.may_stamp(now, log_clock) {
@@ -152,7 +153,7 @@ impl ClockGuard {
         self.offset_ms.load(Ordering::Relaxed)
     }
 
-    /// Whether this node may stamp and lead.
+    /// Whether the offset from the peers is small enough to timestamp entries and to lead.
     pub fn trusted(&self) -> bool {
         self.offset_ms().abs() <= self.offset_ms_max
     }

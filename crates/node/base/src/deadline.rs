@@ -2,7 +2,7 @@
 //!
 //! The answer must arrive before the caller stops waiting, and it should say *why* the call failed.
 //! So work stops a little before the caller's deadline. A call to another node gets the remaining
-//! time, less the time for the way back.
+//! time, minus a margin for the response.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// The deadline of a call that has just arrived: `grpc-timeout` less the time for the way back,
-    /// but at most `most`. Without `grpc-timeout` it is `default`.
+    /// The deadline of a call that has just arrived: `grpc-timeout` minus a margin for the
+    /// response, capped at `most`. Without `grpc-timeout` it is `default`.
     pub fn of_call(metadata: &MetadataMap, default: Duration, most: Duration) -> Self {
         let given = metadata
             .get(GRPC_TIMEOUT)
@@ -29,9 +29,9 @@ impl Deadline {
         given.map_or_else(|| Self::after(default), |given| Self::of_caller(given, most))
     }
 
-    /// The same for a caller that waits for `given` from now.
+    /// The deadline for a caller whose timeout is `given`, with the same margin and cap.
     pub fn of_caller(given: Duration, most: Duration) -> Self {
-        Self::after(given.saturating_sub(way_back(given)).min(most))
+        Self::after(given.saturating_sub(response_margin(given)).min(most))
     }
 
     /// A deadline this long from now.
@@ -41,7 +41,7 @@ impl Deadline {
         }
     }
 
-    /// The moment at which the deadline passes.
+    /// The instant at which the deadline passes.
     pub fn at(self) -> Instant {
         self.at
     }
@@ -56,11 +56,10 @@ impl Deadline {
         self.left().is_zero()
     }
 
-    /// The time for a call to another node on behalf of this call: the other node's answer must
-    /// come back in time to be passed on.
+    /// The timeout for forwarding this call. It leaves time to relay the other node's response.
     pub fn for_hop(self) -> Duration {
         let left = self.left();
-        left.saturating_sub(way_back(left))
+        left.saturating_sub(response_margin(left))
     }
 
     /// This deadline, or `budget` from now if that is sooner.
@@ -71,16 +70,16 @@ impl Deadline {
     }
 }
 
-/// A tenth of the budget, at most 50 ms. That is more than the way back takes inside a data centre,
-/// and a small part of any budget.
-fn way_back(budget: Duration) -> Duration {
+/// The time reserved for the response to travel back: a tenth of the budget, at most 50 ms. That is
+/// enough inside a data centre, and a small part of any budget.
+fn response_margin(budget: Duration) -> Duration {
     (budget / 10).min(Duration::from_millis(50))
 }
 
-/// The time after which a call with this `grpc-timeout` is answered in any case: later than the
-/// deadline of its handler, but before the caller stops waiting.
-pub fn last_word(given: Duration) -> Duration {
-    given.saturating_sub(way_back(given) / 2)
+/// The time after which the transport answers a call with this `grpc-timeout` itself: after the
+/// handler's deadline, but before the caller gives up.
+pub fn transport_timeout(given: Duration) -> Duration {
+    given.saturating_sub(response_margin(given) / 2)
 }
 
 /// Reads gRPC's `TimeoutValue TimeoutUnit`: at most eight digits and one of `HMSmun`.

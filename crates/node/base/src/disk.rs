@@ -32,6 +32,7 @@ pub struct DiskGuard {
 }
 
 impl DiskGuard {
+    /// A guard with the configured reserve. It refuses nothing before the first measurement.
     pub fn new(config: &DiskSection) -> Self {
         DiskGuard {
             reserve_bytes_min: config.reserve_mib * 1024 * 1024,
@@ -42,7 +43,7 @@ impl DiskGuard {
         }
     }
 
-    /// Takes a measurement. An engine without a file system never fills up.
+    /// Records a measurement of free space. An engine without a file system never fills up.
     pub fn measured(&self, usage: &Usage) {
         let Some(free) = usage.disk_free_bytes else { return };
         self.free_bytes.store(free, Ordering::Relaxed);
@@ -71,20 +72,20 @@ impl DiskGuard {
         metrics::gauge!(DISK_NEARLY_FULL).set(f64::from(u8::from(is)));
     }
 
-    /// Takes the number of other voters whose disks are nearly full, in a cluster of `voters`. One
-    /// full disk affects only its own node, but too many threaten the quorum.
+    /// Records the number of other voters whose disks are nearly full, in a cluster of `voters`.
+    /// One full disk affects only its own node, but too many threaten the quorum.
     pub fn peers_nearly_full(&self, nearly_full: usize, voters: usize) {
         let others = voters.saturating_sub(1);
         self.quorum_nearly_full
             .store(nearly_full > others / 2, Ordering::Relaxed);
     }
 
-    /// Whether new accounts and items must wait because of other members' disks.
+    /// Whether new accounts and items are refused because of other members' disks.
     pub fn quorum_nearly_full(&self) -> bool {
         self.quorum_nearly_full.load(Ordering::Relaxed)
     }
 
-    /// Whether new accounts and items must wait because of this node's disk.
+    /// Whether new accounts and items are refused because of this node's disk.
     pub fn nearly_full(&self) -> bool {
         self.nearly_full.load(Ordering::Relaxed)
     }

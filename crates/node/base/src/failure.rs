@@ -10,10 +10,10 @@ use tonic::Status;
 /// A failure that is returned to the caller.
 #[derive(Debug, Clone)]
 pub enum Failure {
-    /// Found on this node.
-    Here(Box<Problem>),
+    /// Raised on this node.
+    Local(Box<Problem>),
     /// Returned by the node that the call was forwarded to, and passed on unchanged.
-    There(Box<Status>),
+    Remote(Box<Status>),
 }
 
 impl Failure {
@@ -36,16 +36,16 @@ impl Failure {
         Self::no_leader("this node is not a member of a cluster; send the request to a member")
     }
 
-    /// The failure as the client of a public call gets it. `identified`: the call has a request id.
-    /// An earlier call with the same id may have carried out the request, so most failures can only
-    /// say that *this* call had no effect.
+    /// Converts the failure for the client of a public call. `has_request_id`: an earlier call with
+    /// the same ID may have executed the request, so most failures can only say that *this* call
+    /// had no effect.
     ///
-    /// Some reasons are only for other nodes and concern the way to the leader. For a client they
-    /// become [`Reason::NoLeader`].
-    pub fn for_client(self, identified: bool) -> Self {
+    /// Some reasons are internal, and concern forwarding to the leader. For a client they become
+    /// [`Reason::NoLeader`].
+    pub fn for_client(self, has_request_id: bool) -> Self {
         let mut problem = match self.into_problem() {
             Ok(problem) => problem,
-            Err(status) => return Failure::There(status),
+            Err(status) => return Failure::Remote(status),
         };
         if matches!(problem.reason, Reason::NotLeader | Reason::WrongCluster) {
             reached!("failure.between-nodes-not-told");
@@ -55,26 +55,26 @@ impl Failure {
                 ..Problem::new(Reason::NoLeader, why).outcome(problem.outcome)
             };
         }
-        if identified {
+        if has_request_id {
             problem = problem.of_request_id();
         }
         problem.into()
     }
 
-    /// The same failure, for a call that may have had an effect before it failed. `effect`
-    /// describes that effect for people.
+    /// Marks the outcome as unknown, because the call may have had an effect before it failed.
+    /// `effect` describes that effect, and is put before the message.
     pub fn after(self, effect: &str) -> Self {
         let mut problem = match self.into_problem() {
             Ok(problem) => problem,
-            Err(status) => return Failure::There(status),
+            Err(status) => return Failure::Remote(status),
         };
         problem.message = format!("{effect}: {}", problem.message);
         problem.metadata.remove(THIS_CALL_KEY);
         problem.outcome(OutcomeView::Unknown).into()
     }
 
-    /// The failure of one change of a batch, as the client gets it.
-    pub fn of_item(self) -> v1::BatchError {
+    /// Converts the failure into the error of one entry in a batch response.
+    pub fn into_batch_error(self) -> v1::BatchError {
         match self.for_client(true).into_problem() {
             Ok(problem) => batch::error(&problem),
             Err(status) => v1::BatchError {
@@ -88,24 +88,25 @@ impl Failure {
     /// The problem, or the unchanged status if it has no reason that this release knows.
     fn into_problem(self) -> Result<Problem, Box<Status>> {
         match self {
-            Failure::Here(problem) => Ok(*problem),
-            Failure::There(status) => Problem::of_status(&status).ok_or(status),
+            Failure::Local(problem) => Ok(*problem),
+            Failure::Remote(status) => Problem::of_status(&status).ok_or(status),
         }
     }
 
-    /// The failure as another node gets it.
+    /// Converts the failure for another node, keeping internal reasons.
     pub fn for_node(self) -> Status {
         match self {
-            Failure::Here(problem) => problem.to_status(),
-            Failure::There(status) => *status,
+            Failure::Local(problem) => problem.to_status(),
+            Failure::Remote(status) => *status,
         }
     }
 
-    /// The reason.
+    /// The machine-readable reason. `Unspecified` if a remote status has none that this release
+    /// knows.
     pub fn reason(&self) -> Reason {
         match self {
-            Failure::Here(problem) => problem.reason,
-            Failure::There(status) => {
+            Failure::Local(problem) => problem.reason,
+            Failure::Remote(status) => {
                 ErrorView::of(status).map_or(Reason::Unspecified, |view| view.known_reason())
             }
         }
@@ -114,10 +115,10 @@ impl Failure {
     /// Whether this attempt may have taken effect despite the failure.
     pub fn may_have_applied(&self) -> bool {
         match self {
-            Failure::Here(problem) => {
+            Failure::Local(problem) => {
                 problem.outcome == OutcomeView::Unknown && !problem.metadata.contains_key(THIS_CALL_KEY)
             }
-            Failure::There(status) => {
+            Failure::Remote(status) => {
                 ErrorView::of(status).is_none_or(|view| view.this_call_may_have_applied())
             }
         }
@@ -126,7 +127,7 @@ impl Failure {
 
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Self {
-        Failure::Here(Box::new(problem))
+        Failure::Local(Box::new(problem))
     }
 }
 
@@ -152,7 +153,7 @@ mod tests {
         let not_leader = || Problem::new(Reason::NotLeader, "ask node 2").fact("leader", "10.0.0.2:7102");
         let stranger = || Problem::new(Reason::WrongCluster, "of another cluster");
         for problem in [not_leader(), stranger()] {
-            let there = Failure::There(Box::new(problem.to_status()));
+            let there = Failure::Remote(Box::new(problem.to_status()));
             for failure in [Failure::from(problem.clone()), there] {
                 assert_eq!(failure.clone().for_node().code(), problem.code());
                 let view = ErrorView::of(&Status::from(failure)).unwrap();

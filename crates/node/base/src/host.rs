@@ -10,6 +10,6 @@ mod threads;
 #[cfg(not(madsim))]
 pub use self::real::{cores, process_file};
 #[cfg(madsim)]
-pub use self::simulated::{Threads, cores, give_way, process_file};
+pub use self::simulated::{Threads, cores, process_file, yield_cpu};
 #[cfg(not(madsim))]
-pub use self::threads::{Threads, give_way};
+pub use self::threads::{Threads, yield_cpu};

@@ -1,11 +1,11 @@
-//! The small parts that all higher layers use. None of them knows the node that it belongs to.
+//! Building blocks for all higher layers of a node. None of them depends on the node's state.
 //!
 //! A call has a `deadline`, a `trace` with `stages` and `spans`, and may end in a `failure`.
 //! `admission` limits how many calls run at once. `disk` and `clock` guard against a full disk and
-//! a wrong clock. `lifecycle` has the phase of the node, and `alarms` what an operator should look
-//! at. `budget` makes all other work give way to requests. `host` has the cores and threads.
+//! a wrong clock. `lifecycle` has the phase of the node, and `alarms` the conditions that need an
+//! operator. `budget` throttles background work in favour of requests. `host` has the cores and
+//! threads.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod admission;
 pub mod alarms;

@@ -12,9 +12,9 @@ use crate::deadline::Deadline;
 /// A node's phases, in order. Only a drain can be undone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// The node is applying again what was acknowledged before it started.
+    /// The node is replaying the log entries that were acknowledged before it started.
     Starting,
-    /// Serving.
+    /// The node serves calls normally.
     Serving,
     /// An operator drained the node. It does not lead, and it tells clients to leave, but it
     /// answers them until they do.
@@ -45,7 +45,7 @@ impl Lifecycle {
         *self.phase.borrow()
     }
 
-    /// Moves on to `phase`, unless the node is past it already.
+    /// Advances to `phase`, unless the node is already past it.
     pub fn advance(&self, phase: Phase) {
         let moved = self.phase.send_if_modified(|current| {
             let moves = *current < phase;
@@ -93,7 +93,7 @@ impl Lifecycle {
     }
 }
 
-/// Counts tasks, so that a stop can wait for them.
+/// Counts running tasks, so that a shutdown can wait for them.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     running: Arc<watch::Sender<usize>>,
@@ -116,7 +116,7 @@ impl Default for Tasks {
 impl Tasks {
     /// Counts a task until the guard is dropped.
     pub fn enter(&self) -> TaskGuard {
-        // Others wait only for the last task to end, so nobody is woken here.
+        // Waiters only care about the count reaching zero, so nobody is woken here.
         self.running.send_if_modified(|running| {
             *running += 1;
             false

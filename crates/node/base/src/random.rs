@@ -4,6 +4,7 @@ use holdfast_wire::status::Reason;
 
 use super::failure::Failure;
 
+/// `N` bytes from the operating system's secure random generator.
 pub fn random<const N: usize>() -> Result<[u8; N], Failure> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| {

@@ -1,14 +1,14 @@
-//! What this node exports about a request: one span for the request, and one for each of its steps.
-//! There is no personal data in it. `transport` sends it to the collector.
+//! The trace data that a node exports for a request: one span for the request, and one for each
+//! stage. It has no personal data. `transport` sends it to the collector.
 
 use std::time::{Duration, SystemTime};
 
 use tonic::Code;
 
-use crate::stages::Steps;
+use crate::stages::StageSpans;
 use crate::trace::SpanIds;
 
-/// A request that has ended.
+/// The spans of a finished request.
 #[derive(Debug)]
 pub struct RequestSpans {
     /// 32 hex digits.
@@ -17,17 +17,21 @@ pub struct RequestSpans {
     pub ids: SpanIds,
     /// As in `holdfast.v1.AccountService/GetAccount`.
     pub method: String,
+    /// The gRPC status code of the response.
     pub code: Code,
-    /// Another node had forwarded it to this one.
+    /// Whether another node forwarded the request to this one.
     pub forwarded: bool,
+    /// The wall-clock time at which the request finished.
     pub ended: SystemTime,
+    /// The time from the request's arrival to its end.
     pub duration: Duration,
-    pub steps: Steps,
+    /// One child span for each stage that the request went through.
+    pub stage_spans: StageSpans,
 }
 
 impl RequestSpans {
     /// The number of spans.
     pub fn count(&self) -> usize {
-        1 + self.steps.ended.len()
+        1 + self.stage_spans.ended.len()
     }
 }

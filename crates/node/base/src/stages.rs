@@ -1,8 +1,8 @@
 //! How a request spends its time, for the log of slow requests and for traces.
 //!
-//! A request is in one stage at a time. Code that begins another one calls [`enter`], and the time
-//! until the next call counts for that stage. So the times add up to the whole, and a request that
-//! is given up shows where it waited.
+//! A request is in one stage at a time. Code that begins a stage calls [`enter`], and the time
+//! until the next call is charged to that stage. So the times add up to the total, and a request
+//! that timed out shows where it waited.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,30 +12,29 @@ use tokio::time::Instant;
 
 use crate::trace::new_span_id;
 
-/// Maximum number of steps of one request. Only batches and requests that are repeated for a long
-/// time have more.
-const STEPS_MAX: usize = 100;
+/// The most stage spans of one request. Only batches and long series of retries have more.
+const SPANS_MAX: usize = 100;
 
 /// What a request does or waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// It is checked and admitted.
+    /// Validation and admission.
     Prepare,
-    /// It waits until there is a leader, or until the next attempt.
+    /// Waiting for a leader, or for the next attempt.
     Leader,
-    /// Another node, the leader, carries it out.
+    /// Forwarded to the leader, which executes the request.
     Forward,
-    /// It waits for its turn to be evaluated, or to be proposed after the changes before it.
+    /// Queued for evaluation, or to be proposed after earlier writes.
     Latch,
-    /// It is evaluated on the current state.
+    /// Evaluation against the current state.
     Evaluate,
-    /// Its change is written by a majority, and applied here.
+    /// Replication to a quorum, and the local apply.
     Commit,
-    /// It waits until a majority has confirmed the leader.
+    /// Waiting for a quorum to confirm the leader.
     Confirm,
-    /// It waits until this node has applied the log as far as the caller's token requires.
+    /// Waiting until this node has applied the log up to the caller's consistency token.
     Token,
-    /// Its answer is read and built.
+    /// Reading the rows and building the response.
     Read,
 }
 
@@ -69,56 +68,59 @@ impl Stage {
     }
 }
 
-/// A stage from its beginning to its end. Each step of an exported request is a span.
+/// One uninterrupted stay in a stage. It becomes a span if the request is exported.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct StageSpan {
+    /// The stage that the request was in.
     pub stage: Stage,
+    /// The ID of the exported span.
     pub span_id: u64,
-    /// Time from the beginning of the request.
+    /// The start, as an offset from the start of the request.
     pub began: Duration,
-    /// The same for the end.
+    /// The end, as an offset from the start of the request.
     pub ended: Duration,
 }
 
-/// The steps of a request, in their order.
+/// The stage spans of a request, in order.
 #[derive(Debug)]
-pub struct Steps {
+pub struct StageSpans {
     /// When the request began.
     since: Instant,
-    current: Option<Step>,
-    pub ended: Vec<Step>,
-    /// Steps beyond [`STEPS_MAX`].
+    current: Option<StageSpan>,
+    /// The spans that have ended.
+    pub ended: Vec<StageSpan>,
+    /// The number of spans dropped because the request had too many.
     pub left_out: u32,
 }
 
-impl Steps {
+impl StageSpans {
     fn begin(stage: Stage, now: Instant) -> Self {
-        let mut steps = Steps {
+        let mut stage_spans = StageSpans {
             since: now,
             current: None,
             ended: Vec::new(),
             left_out: 0,
         };
-        steps.next(stage, now);
-        steps
+        stage_spans.next(stage, now);
+        stage_spans
     }
 
     fn end_current(&mut self, now: Instant) {
         if let Some(step) = self.current.take() {
             let ended = now.duration_since(self.since);
-            self.ended.push(Step { ended, ..step });
+            self.ended.push(StageSpan { ended, ..step });
         }
     }
 
-    /// Begins the next step, and returns the id of its span. `None`: there are too many.
+    /// Begins the next span, and returns its ID. `None`: there are too many.
     fn next(&mut self, stage: Stage, now: Instant) -> Option<u64> {
         self.end_current(now);
-        if self.ended.len() >= STEPS_MAX {
+        if self.ended.len() >= SPANS_MAX {
             self.left_out += 1;
             return None;
         }
         let (span_id, began) = (new_span_id(), now.duration_since(self.since));
-        self.current = Some(Step {
+        self.current = Some(StageSpan {
             stage,
             span_id,
             began,
@@ -138,9 +140,9 @@ struct Times {
     since: Instant,
     /// The time in earlier stages, by discriminant.
     spent: [Duration; Stage::ALL.len()],
-    /// `None`: the request is not exported.
-    steps: Option<Steps>,
-    /// The maximum age of what a stale read has read, if that is known.
+    /// The stage spans. `None`: the request is not exported.
+    stage_spans: Option<StageSpans>,
+    /// For a stale read, the upper bound on the age of its data, if known.
     staleness: Option<Duration>,
 }
 
@@ -155,43 +157,43 @@ impl Timeline {
         Self::begun(Stage::Prepare, Instant::now(), false)
     }
 
-    /// The timeline of a request that has been in `stage` since it arrived. One that `is_exported`
-    /// needs its steps.
+    /// The timeline of a request that has been in `stage` since it arrived. Stage spans are
+    /// recorded only if `is_exported`.
     pub fn begun(stage: Stage, since: Instant, is_exported: bool) -> Self {
-        let steps = is_exported.then(|| Steps::begin(stage, since));
+        let stage_spans = is_exported.then(|| StageSpans::begin(stage, since));
         Timeline(Arc::new(Mutex::new(Times {
             stage,
             since,
             spent: [Duration::ZERO; Stage::ALL.len()],
-            steps,
+            stage_spans,
             staleness: None,
         })))
     }
 
-    /// The timeline of the request that the current task works for, so that another task can
-    /// continue it. Work without a request gets one that is not used.
+    /// The timeline of the current task's request, so that another task can continue it. Work
+    /// without a request gets a throwaway timeline.
     pub fn current() -> Self {
         TIMELINE
             .try_with(Timeline::clone)
             .unwrap_or_else(|_| Timeline::begin())
     }
 
-    /// A timeline that begins as this one, for a request that goes its own way. It takes the steps.
+    /// Copies the timeline for a request that leaves its batch. The stage spans move to the copy.
     pub fn fork(&self) -> Self {
         let mut times = self.0.lock();
         Timeline(Arc::new(Mutex::new(Times {
-            steps: times.steps.take(),
+            stage_spans: times.stage_spans.take(),
             staleness: None,
             ..*times
         })))
     }
 
-    /// Runs work of this request.
+    /// Runs `work` with this as the task's current timeline.
     pub fn follow<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         TIMELINE.scope(self, work)
     }
 
-    /// Begins another stage. If it becomes a span, returns the span's id.
+    /// Begins another stage. If it becomes a span, returns the span's ID.
     pub fn enter(&self, stage: Stage) -> Option<u64> {
         let mut times = self.0.lock();
         let now = Instant::now();
@@ -199,20 +201,20 @@ impl Timeline {
         times.spent[last as usize] += now.duration_since(since);
         times.stage = stage;
         times.since = now;
-        times.steps.as_mut()?.next(stage, now)
+        times.stage_spans.as_mut()?.next(stage, now)
     }
 
-    /// Ends the last step and takes all steps. A task that still works for the request adds no
+    /// Ends the current span and takes all spans. Tasks that still work for the request add no
     /// more. `None`: the request is not exported.
-    pub fn take_steps(&self) -> Option<Steps> {
+    pub fn take_stage_spans(&self) -> Option<StageSpans> {
         let mut times = self.0.lock();
-        let mut steps = times.steps.take()?;
-        steps.end_current(Instant::now());
-        Some(steps)
+        let mut stage_spans = times.stage_spans.take()?;
+        stage_spans.end_current(Instant::now());
+        Some(stage_spans)
     }
 
-    /// The maximum age of what the request has read. `None`: it is no stale read, or the age is not
-    /// known.
+    /// The upper bound on the age of the data read. `None`: not a stale read, or the age is
+    /// unknown.
     pub fn staleness(&self) -> Option<Duration> {
         self.0.lock().staleness
     }
@@ -226,14 +228,14 @@ impl Timeline {
     }
 }
 
-/// Notes the maximum age of what the request of the current task reads.
+/// Records the upper bound on the age of the data that the current request reads.
 pub fn note_staleness(age: Option<Duration>) {
     // Work without a request has no timeline.
     let _ = TIMELINE.try_with(|timeline| timeline.0.lock().staleness = age);
 }
 
 /// Begins another stage of the request that the current task works for, if there is one. If the
-/// stage becomes a span, returns the span's id.
+/// stage becomes a span, returns the span's ID.
 pub fn enter(stage: Stage) -> Option<u64> {
     // Work without a request has no timeline.
     TIMELINE.try_with(|timeline| timeline.enter(stage)).ok().flatten()
@@ -272,25 +274,30 @@ mod tests {
             "the last stage still runs"
         );
         assert_eq!(spent[Stage::Read as usize], Duration::ZERO, "another request");
-        assert!(timeline.take_steps().is_none(), "not exported");
+        assert!(timeline.take_stage_spans().is_none(), "not exported");
     }
 
     #[tokio::test]
     async fn the_steps_of_an_exported_request_follow_each_other() {
         let timeline = Timeline::begun(Stage::Prepare, Instant::now(), true);
         let forwarding = timeline.clone().follow(async { enter(Stage::Forward) }).await;
-        for _ in 0..STEPS_MAX {
+        for _ in 0..SPANS_MAX {
             timeline.enter(Stage::Latch);
         }
         assert_eq!(timeline.enter(Stage::Commit), None, "too many steps");
-        let steps = timeline.take_steps().unwrap();
-        assert_eq!((steps.ended.len(), steps.left_out), (STEPS_MAX, 3));
+        let stage_spans = timeline.take_stage_spans().unwrap();
+        assert_eq!((stage_spans.ended.len(), stage_spans.left_out), (SPANS_MAX, 3));
         assert_eq!(
-            (steps.ended[0].stage, steps.ended[1].stage),
+            (stage_spans.ended[0].stage, stage_spans.ended[1].stage),
             (Stage::Prepare, Stage::Forward)
         );
-        assert_eq!(Some(steps.ended[1].span_id), forwarding);
-        assert!(steps.ended.windows(2).all(|two| two[0].ended == two[1].began));
+        assert_eq!(Some(stage_spans.ended[1].span_id), forwarding);
+        assert!(
+            stage_spans
+                .ended
+                .windows(2)
+                .all(|two| two[0].ended == two[1].began)
+        );
         assert_eq!(timeline.enter(Stage::Read), None, "the request has ended");
     }
 }

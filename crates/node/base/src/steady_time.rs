@@ -1,12 +1,13 @@
-//! The cluster's time as this node has seen it pass.
+//! The *steady time*: the cluster's wall-clock time with large jumps filtered out.
 //!
-//! Machines share a time server, so their clocks are wrong together. A quorum that agrees is no
-//! proof. The witness is the monotonic clock: the *steady time* follows the wall clocks only in
-//! small steps, and otherwise goes on as if they had not leapt. It is never behind the log clock.
+//! Machines share a time server, so their clocks can all be wrong together, and agreement of a
+//! quorum proves nothing. The monotonic clock is the independent check. The steady time follows the
+//! wall clocks only in small steps, and otherwise continues as if they had not jumped. It is never
+//! behind the log clock.
 //!
-//! A node that has just started has seen nothing pass. It takes the steady time of a member that
-//! has. If there is none, only the leader can move the time on, with an entry that records the
-//! doubt (`log_clock` in `holdfast-node-duties`).
+//! A node that has just started has no monotonic history, so it adopts the steady time of a member
+//! that kept running. If there is none, only the leader can advance the time, with a log entry that
+//! records the jump as unconfirmed (`log_clock` in `holdfast-node-duties`).
 
 use std::time::Duration;
 
@@ -15,42 +16,43 @@ use holdfast_types::{Millis, Stamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The wall clocks are followed while they differ from the steady time by at most this much,
-/// milliseconds.
+/// The largest difference from the wall clocks that the steady time follows, in milliseconds.
 pub const STEP_MS_MAX: u64 = 60_000;
-/// The steady time may run slower by one part in this many, until wall clocks that were set back
-/// have caught up. So a small step back lengthens no lifetime by more than that. Steps forward may
-/// add up at the same rate.
+/// After the wall clocks were set back, the steady time runs slower by one part in this many until
+/// they catch up. So a small step back extends a lifetime by at most that fraction. Forward steps
+/// may accumulate at the same rate.
 const SLEW: u64 = 100;
 
-/// The steady time at one moment.
+/// One reading of the steady time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
+    /// The steady time.
     pub time: Millis,
-    /// How far the wall clocks are ahead of it, if they are not followed. Negative: behind.
+    /// How far the wall clocks are ahead of `time` after an ignored jump. Negative: behind.
     pub apart_ms: i64,
-    /// Whether this node knows that the wall clocks were right when they were last followed.
+    /// Whether the monotonic clock of this node or of a peer vouches for `time`.
     pub is_witnessed: bool,
 }
 
 impl Reading {
-    /// How far the wall clocks are ahead.
+    /// How far the wall clocks are ahead of the steady time.
     pub fn leap_ms(self) -> u64 {
         self.apart_ms.max(0).unsigned_abs()
     }
 
-    /// How far the wall clocks are behind.
+    /// How far the wall clocks are behind the steady time.
     pub fn lead_ms(self) -> u64 {
         self.apart_ms.min(0).unsigned_abs()
     }
 
-    /// Whether an unknown time has passed, so that the log clock says nothing about expiry.
+    /// Whether an unknown time has passed since the last entry, so the log clock cannot decide
+    /// expiry.
     pub fn is_after_outage(self) -> bool {
         !self.is_witnessed && self.apart_ms > 0
     }
 }
 
-/// See the [module](self).
+/// Tracks the steady time. See the [module](self).
 #[derive(Debug, Default)]
 pub struct SteadyTime(Mutex<Option<Anchor>>);
 
@@ -60,14 +62,14 @@ struct Anchor {
     stamp: Stamp,
     at: Instant,
     is_witnessed: bool,
-    /// The sum of the recent steps forward.
+    /// The sum of the recent forward steps.
     stepped_ms: u64,
-    /// Since when the wall clocks are not followed, on the monotonic clock and the log clock.
+    /// When the wall clocks began to be ignored, on the monotonic clock and the log clock.
     apart_since: Option<(Instant, Stamp)>,
 }
 
 impl Anchor {
-    /// `known`, or the log clock if that was set back since.
+    /// Returns `known`, or a new anchor at the log clock if there is none for the current era.
     fn of(known: Option<Anchor>, log: Stamp) -> Self {
         let is_current = |anchor: &Anchor| anchor.stamp.era() == log.era();
         known.filter(is_current).unwrap_or_else(|| Anchor {
@@ -90,9 +92,9 @@ impl Anchor {
     fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
         let steady = self.unadjusted(log);
         let near = steady.minus(STEP_MS_MAX)..=steady.plus(STEP_MS_MAX.saturating_sub(self.stepped_ms));
-        let is_credulous = planted!("leap-followed") || planted!("jumped-clock-believed");
-        // A new cluster has nothing to lose.
-        let is_followed = |wall: &Millis| near.contains(wall) || log == Stamp(0) || is_credulous;
+        let follows_any_jump = planted!("leap-followed") || planted!("jumped-clock-believed");
+        // A cluster with an empty log has no data that a jump could expire.
+        let is_followed = |wall: &Millis| near.contains(wall) || log == Stamp(0) || follows_any_jump;
         let (time, apart_ms) = match wall {
             Some(wall) if is_followed(&wall) && wall <= Stamp::TIME_MAX => {
                 let slowest = self.stamp.millis().plus(self.elapsed_ms() * (SLEW - 1) / SLEW);
@@ -104,19 +106,20 @@ impl Anchor {
         Reading {
             time,
             apart_ms,
-            // No outage lasts until the end of stamps.
+            // A wall clock beyond the range of stamps is wrong. No outage lasts that long.
             is_witnessed: self.is_witnessed || wall > Some(Stamp::TIME_MAX),
         }
     }
 }
 
 impl SteadyTime {
-    /// The time now. `wall` is this node's clock if it is believed, and `log` is the log clock.
+    /// The steady time now. `wall` is this node's clock if it is trusted, and `log` is the log
+    /// clock.
     pub fn read(&self, wall: Option<Millis>, log: Stamp) -> Reading {
         Anchor::of(*self.0.lock(), log).read(wall, log)
     }
 
-    /// Takes the time on which a quorum has just agreed, if one has.
+    /// Advances the steady time. `wall` is the time on which a quorum has just agreed, if any.
     pub fn advance(&self, wall: Option<Millis>, log: Stamp) {
         let mut known = self.0.lock();
         let mut anchor = Anchor::of(*known, log);
@@ -133,12 +136,13 @@ impl SteadyTime {
             anchor.apart_since.get_or_insert((Instant::now(), log));
         }
         anchor.stamp = log.era().at(reading.time);
-        // Parts of a millisecond stay for the next time.
+        // Fractions of a millisecond carry over to the next call.
         anchor.at += Duration::from_millis(elapsed_ms);
         *known = (log != Stamp(0)).then_some(anchor);
     }
 
-    /// Learns that this time has passed. `is_now`: a member sees it pass at this moment.
+    /// Records that the time `passed` has been reached. `is_now`: it is a member's current steady
+    /// time, not only a lower bound.
     pub fn learn(&self, passed: Stamp, is_now: bool, log: Stamp) {
         let mut known = self.0.lock();
         let mut anchor = Anchor::of(*known, log);
@@ -152,7 +156,7 @@ impl SteadyTime {
         *known = Some(anchor);
     }
 
-    /// For how long the wall clocks have not been followed, and the log clock at the beginning.
+    /// How long the wall clocks have been ignored, and the log clock when that began.
     pub fn apart_since(&self, log: Stamp) -> (Duration, Stamp) {
         let since = Anchor::of(*self.0.lock(), log).apart_since;
         since.map_or((Duration::ZERO, log), |(at, stamp)| (at.elapsed(), stamp))

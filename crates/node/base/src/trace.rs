@@ -1,12 +1,12 @@
-//! One trace id for all modules and nodes that a call passes, as in W3C Trace Context.
+//! Propagates one trace ID through all modules and nodes that handle a call (W3C Trace Context).
 //!
-//! A caller may send `traceparent`. Otherwise this node creates the id, and returns it in the
-//! answer's `traceparent`. The id is a field of the request's span, goes with a forwarded request,
+//! A caller may send `traceparent`. Otherwise this node creates the ID, and returns it in the
+//! answer's `traceparent`. The ID is a field of the request's span, goes with a forwarded request,
 //! and is recorded with each change event.
 //!
 //! If the node exports traces, this module also decides which requests are exported. A caller that
 //! traces its requests has decided it with the flag "sampled". For other callers, the first node
-//! decides, and the next one follows.
+//! decides, and the next node keeps that decision.
 
 use tonic::metadata::MetadataMap;
 use uuid::Uuid;
@@ -14,52 +14,52 @@ use uuid::Uuid;
 /// The metadata key of the trace, in a client's call and in the answer.
 pub const TRACEPARENT: &str = "traceparent";
 
-/// The metadata key for what `traceparent` has no place for.
+/// The metadata key for vendor-specific trace data.
 const TRACESTATE: &str = "tracestate";
-/// With this `tracestate`, the Rust client says that it only created the trace id, and exports
+/// With this `tracestate`, the Rust client says that it only created the trace ID, and exports
 /// nothing. Its "sampled" flag then means nothing, and its span does not exist.
 const UNDECIDED: &str = "holdfast=undecided";
 
-/// A `traceparent` of version 00: the version, the trace id, the parent and the flags.
+/// A `traceparent` of version 00: the version, the trace ID, the parent and the flags.
 const SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
 
 /// The flag "sampled": the trace is exported.
 const SAMPLED: u8 = 0b01;
-/// The flags that are passed on with the trace id: "sampled", and "random trace id" (Trace Context
+/// The flags that are passed on with the trace ID: "sampled", and "random trace ID" (Trace Context
 /// Level 2). Other flags have no known meaning, so they are not passed on.
 const FLAGS: u8 = 0b11;
 
-/// A trace, as far as this node takes part in it.
+/// The trace of a call, and this node's span in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceContext {
     /// 32 lower-case hex digits, not all zero.
     pub trace_id: String,
-    /// Those of [`FLAGS`] that the caller set.
+    /// The bits of [`FLAGS`] that the caller set.
     flags: u8,
-    /// Whether this node created the id, so that the caller does not know it yet.
-    drawn: bool,
+    /// Whether this node created the ID, so that the caller does not know it yet.
+    is_generated: bool,
     /// The span that this node exports for the request. `None`: it exports none.
     pub span: Option<SpanIds>,
 }
 
-/// The place of a span in its trace.
+/// The IDs of a span and of its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpanIds {
-    /// Not zero.
+    /// The span's ID. It is never zero.
     pub id: u64,
     /// The caller's span. `None`: the trace begins here.
     pub parent: Option<u64>,
 }
 
 impl TraceContext {
-    /// The caller's trace, or a new one. `sampling_ratio`: the share of requests that this node
+    /// The caller's trace, or a new one. `sampling_ratio`: the fraction of requests that this node
     /// exports if their callers have not decided. `None`: this node exports no traces.
     pub fn of_call(metadata: &MetadataMap, sampling_ratio: Option<f64>) -> Self {
         let state = sampling_ratio.and_then(|_| text(metadata, TRACESTATE));
         Self::of(text(metadata, TRACEPARENT), state, sampling_ratio)
     }
 
-    /// The same for a call with this `traceparent` and `tracestate`.
+    /// Like [`Self::of_call`], from the values of `traceparent` and `tracestate`.
     pub fn of(parent: Option<&str>, state: Option<&str>, sampling_ratio: Option<f64>) -> Self {
         let given = parent.and_then(Self::parse);
         let is_decided = sampling_ratio.is_some() && state != Some(UNDECIDED);
@@ -92,7 +92,7 @@ impl TraceContext {
         TraceContext {
             trace_id: Uuid::now_v7().simple().to_string(),
             flags: 0,
-            drawn: true,
+            is_generated: true,
             span: None,
         }
     }
@@ -106,11 +106,11 @@ impl TraceContext {
         TraceContext { span, ..self }
     }
 
-    /// Reads version 00. Of later versions, it reads the part that version 00 has. Also returns the
-    /// caller's span.
+    /// Parses version 00, or the part of a later version that version 00 defines. Also returns the
+    /// caller's span ID.
     fn parse(text: &str) -> Option<(Self, u64)> {
         let (known, rest) = text.split_at_checked(SHAPE.len())?;
-        // Without branches, so that the compiler checks many bytes at once. Each call has a trace.
+        // Branch-free, so that the compiler vectorizes it. This runs for every call.
         let fits = |(byte, shape): (&u8, &u8)| {
             let is_digit = (byte.wrapping_sub(b'0') < 10) | (byte.wrapping_sub(b'a') < 6);
             ((*shape == b'-') & (*byte == b'-')) | ((*shape != b'-') & is_digit)
@@ -130,21 +130,21 @@ impl TraceContext {
         let trace = TraceContext {
             trace_id: trace_id.to_owned(),
             flags,
-            drawn: false,
+            is_generated: false,
             span: None,
         };
         Some((trace, parent))
     }
 
-    /// The `traceparent` of what this node does for the request: the same trace, with this node's
-    /// span or a new id as parent.
+    /// The `traceparent` for work done on behalf of the request: the same trace, with this node's
+    /// span or a new ID as the parent.
     pub fn to_header(&self) -> String {
         self.header(self.span.map_or_else(new_span_id, |span| span.id), self.flags)
     }
 
-    /// The `traceparent` for the caller, if it does not know the trace.
-    pub fn news(&self) -> Option<String> {
-        self.drawn.then(|| self.to_header())
+    /// The `traceparent` to return to the caller, if this node created the trace ID.
+    pub fn traceparent_for_caller(&self) -> Option<String> {
+        self.is_generated.then(|| self.to_header())
     }
 
     /// The `traceparent` for the node to which this one forwards the request. `span_id`: the span
@@ -158,7 +158,8 @@ impl TraceContext {
         }
     }
 
-    /// Each call makes one, and `format!` would take several times as long.
+    /// Formats a `traceparent` by hand: this runs for every call, and `format!` is several times
+    /// slower.
     fn header(&self, parent: u64, flags: u8) -> String {
         let mut header = String::with_capacity(SHAPE.len());
         header.extend(["00-", &self.trace_id]);
@@ -171,7 +172,7 @@ impl TraceContext {
     }
 }
 
-/// An id for a span. Zero is not a valid one.
+/// An ID for a span. Zero is not a valid one.
 pub(crate) fn new_span_id() -> u64 {
     rand::random::<u64>().max(1)
 }

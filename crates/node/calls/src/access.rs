@@ -1,24 +1,23 @@
-//! Who may do what.
+//! Authorization of calls.
 //!
 //! The rules are in one replicated row. Each node checks its calls by the rules that it has
-//! applied. These may be a moment old, so some checks are repeated:
+//! applied. These may be slightly stale, so some checks are repeated:
 //!
-//! - A refusal counts only after a read barrier, because the caller may have got its role a moment
-//!   ago.
+//! - A refusal is final only after a read barrier, because the caller may just have been granted
+//!   its role.
 //! - The caller of a read is checked again after the read. If the read passed a barrier, this node
 //!   now knows all rules that were acknowledged before the read began.
-//! - The caller of a change is checked again by the leader, which knows all rules.
+//! - The caller of a write is checked again by the leader, which knows all rules.
 //! - The caller of a stream is checked every second while the stream runs.
 //!
-//! The same checks refuse a certificate that is revoked or out of date (`certificate`), and a
-//! `token` that has ended.
+//! The same checks refuse a `certificate` that is revoked or expired, and an expired `token`.
 //!
 //! Each method declares its roles in the protocol, and each collection of items has its own
-//! (`collections`). A role may be limited to the realm that a request names. [`shown`] limits and
-//! records how many accounts a caller gets to see, whatever the method.
+//! (`collections`). A role may be limited to the realm that a request names. [`disclosure`] limits
+//! and audits how many accounts are disclosed to a caller, whatever the method.
 
 mod certificate;
-pub mod shown;
+pub mod disclosure;
 mod token;
 
 use std::time::Duration;
@@ -29,7 +28,7 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::rules::require;
 use holdfast_node_shard::{Shard, purged, reads, realms, rules};
-use holdfast_node_transport::{self as transport, Shown};
+use holdfast_node_transport::{self as transport, ClientIdentity};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tonic::metadata::MetadataMap;
@@ -38,12 +37,12 @@ use tonic::{Extensions, Status};
 use crate::call::{self, Call};
 use crate::{Calls, audit};
 
-/// How long the confirmation of a refusal may take. Longer than an election.
-const CONFIRM: Duration = Duration::from_secs(3);
+/// The timeout of the read barrier that confirms a refusal. Longer than an election.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the caller of a stream is checked.
-const CHECK_STREAM: Duration = Duration::from_secs(1);
+const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Refuses a caller whose certificate or token no longer counts.
+/// Refuses a caller whose certificate or token is no longer valid.
 pub fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
     certificate::check(shard, call)?;
     token::check(shard, call)
@@ -64,15 +63,17 @@ pub(crate) fn check(shard: &Shard, callers: Callers, call: &Call) -> Result<(), 
     }
 }
 
-/// Refuses a request for the console or the metrics, if their port knows its callers. They show the
-/// same as GetOverview, so they need the same role.
+/// Authorizes a request for the console or the metrics, if their port uses mTLS. They show the same
+/// data as GetOverview, so they need the same role.
 pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Status> {
     let is_guarded = calls.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
     let tls = calls.node.tls.as_ref().filter(|_| is_guarded);
-    let caller = match tls.map_or(Shown::NotAsked, |tls| tls.shown(extensions)) {
-        Shown::NotAsked => return Ok(()),
-        Shown::Nothing => return Err(Status::unauthenticated("this page needs a client certificate")),
-        shown => call::caller(shown, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
+    let caller = match tls.map_or(ClientIdentity::NotAsked, |tls| tls.identity(extensions)) {
+        ClientIdentity::NotAsked => return Ok(()),
+        ClientIdentity::Nothing => {
+            return Err(Status::unauthenticated("this page needs a client certificate"));
+        }
+        identity => call::caller(identity, &MetadataMap::new()).map_err(|problem| problem.to_status())?,
     };
     let method = &methods::GET_OVERVIEW;
     let call = Call {
@@ -87,13 +88,13 @@ pub fn check_observer(calls: &Calls, extensions: &Extensions) -> Result<(), Stat
     })
 }
 
-/// Refuses a call whose caller has no role for this method. If that cannot be confirmed, the
-/// failure says so.
+/// Refuses a call whose caller has no role for this method, after confirming that with a read
+/// barrier. If the barrier fails, its failure is returned instead.
 pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     match check(shard, callers, call) {
         Err(refusal) if refusal.reason() == Reason::RoleMissing && !planted!("refused-by-old-rules") => {
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
-            Box::pin(reads::read_barrier(shard, call.deadline.at_most(CONFIRM))).await?;
+            Box::pin(reads::read_barrier(shard, call.deadline.at_most(CONFIRM_TIMEOUT))).await?;
             check(shard, callers, call)
         }
         checked => checked,
@@ -117,7 +118,7 @@ pub async fn admit_for_now(shard: &Shard, callers: Callers, call: &Call) -> Resu
 }
 
 /// Runs the work of a stream, and ends it when its caller loses the role for this method, its
-/// certificate or token ends, or its realm is deleted.
+/// certificate or token expires, or its realm is deleted.
 pub async fn while_allowed(
     shard: &Shard,
     callers: Callers,
@@ -143,14 +144,14 @@ pub async fn while_allowed(
     until_refused(allowed, work).await
 }
 
-/// Runs the work of a stream, and ends it when a regular check fails.
+/// Runs the work of a stream, and ends it when the periodic check `allowed` fails.
 pub async fn until_refused(
     allowed: impl Fn() -> Result<(), Failure>,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let refused = async {
         loop {
-            tokio::time::sleep(CHECK_STREAM).await;
+            tokio::time::sleep(STREAM_CHECK_INTERVAL).await;
             if let Err(refusal) = allowed() {
                 return refusal;
             }
@@ -163,7 +164,7 @@ pub async fn until_refused(
     }
 }
 
-/// The alarm of a node that does not enforce the rules.
+/// The alarm of a node that has access rules but cannot enforce them.
 pub fn conditions(shard: &Shard) -> Option<Condition> {
     if transport::knows_callers(shard.node.tls.as_ref()) {
         return None;

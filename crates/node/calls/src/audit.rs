@@ -1,15 +1,15 @@
-//! The audit log: who uses the rights that matter most, and who tries to without having them.
+//! The audit log: records the use of sensitive rights, and refused attempts to use them.
 //!
-//! Each node records the calls that it answers. Once per second it makes a *step* of its new
-//! records, which the leader stores in one log entry. So a login, which reads credentials, costs no
-//! log entry of its own. Ordinary reads and writes leave no record; `access::shown` decides which
-//! reads do. The records of exports, and of what operators do, are stored before the call is
-//! answered.
+//! Each node records the calls that it answers. Once per second it sends its new records to the
+//! leader as a batch (an `AuditStep`), which becomes one log entry. So a login, which reads
+//! credentials, costs no log entry of its own. Ordinary reads and writes leave no record;
+//! `access::disclosure` decides which reads do. The records of exports and of operators' actions
+//! are stored before the call is answered.
 //!
 //! Each record is also a line in the node's own log, from where it can be shipped.
 //!
-//! During an election, steps wait in memory. If there are too many, the oldest are lost. While an
-//! upgrade can be undone, records of a kind that the earlier release could not read are not stored.
+//! During an election, batches wait in memory. If there are too many, the oldest are dropped. Until
+//! an upgrade is finalized, records of a kind that the previous release cannot read are not stored.
 //! Only the nodes' own logs have them.
 
 mod collected;
@@ -38,18 +38,18 @@ use holdfast_wire::{json, v1};
 use parking_lot::Mutex;
 use prost::Message;
 
-use self::collected::Collected;
-use crate::access::shown::Allowances;
+use self::collected::RecordBuffer;
+use crate::access::disclosure::Allowances;
 use crate::call::Call;
 use crate::{Calls, router};
 
-/// How often a node makes a step of its new records.
-const COLLECT: Duration = Duration::from_secs(1);
-/// How long storing one step may take, before it is tried again.
-const STORE: Duration = Duration::from_secs(5);
-/// How long the answer to an operator waits until its record is stored.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Maximum number of steps that wait to be stored.
+/// How often a node batches its new records.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout for storing one batch, after which it is retried.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time that a response waits for its audit record to be stored.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most batches that may wait to be stored.
 const WAITING_MAX: usize = 64;
 /// Maximum length of a request in a record, bytes.
 const REQUEST_BYTES_MAX: usize = 2_000;
@@ -62,53 +62,54 @@ const TARGET: &str = "audit";
 /// The records of this node that are not stored yet.
 #[derive(Default)]
 pub(crate) struct Audit {
-    collected: Mutex<Collected>,
-    /// Tells that the records must not wait for the next second.
+    collected: Mutex<RecordBuffer>,
+    /// Notified when the buffer fills up, to flush it early.
     filling_up: tokio::sync::Notify,
-    /// Locked while records are stored, so that only one task does it.
-    waiting: tokio::sync::Mutex<Waiting>,
+    /// Locked during a flush, so that only one task stores records.
+    waiting: tokio::sync::Mutex<PendingBatches>,
     /// Which accounts each caller has seen.
     pub(crate) allowances: Allowances,
 }
 
-/// The steps that are not stored yet.
+/// The batches that are not stored yet.
 #[derive(Default)]
-struct Waiting {
-    /// The time of the newest step. Each step gets a later one, because the keys of its rows
-    /// contain it.
+struct PendingBatches {
+    /// The timestamp of the newest batch. Timestamps must be unique, because they are part of row
+    /// keys.
     last: Millis,
-    /// The steps, oldest first, each with its number of records.
+    /// The batches, oldest first, each with its number of records.
     steps: VecDeque<(AuditStep, usize)>,
 }
 
-/// What the audit log needs to know about a call that has begun.
-pub struct Begun {
+/// The data for the audit record of a call in progress.
+pub struct PendingRecord {
     method: &'static Method,
+    /// The context of the audited call.
     pub call: Call,
-    /// The encoded request, if the log has all calls of the method.
+    /// The encoded request, if every call of the method is audited.
     request: Option<Vec<u8>>,
 }
 
-/// The beginning of each request about one account.
+/// Decodes only the `name` field, which comes first in every request about one account.
 #[derive(Message)]
 struct AboutAccount {
     #[prost(string, tag = "1")]
     name: String,
 }
 
-impl Begun {
-    /// Keeps what a record of this call would need. `request` encodes the call's request. It is
-    /// used only if the log has all calls of the method.
+impl PendingRecord {
+    /// Captures the data for this call's audit record. `request` encodes the request, and is called
+    /// only if every call of the method is audited.
     pub fn new(method: &'static Method, call: &Call, request: impl FnOnce() -> Vec<u8>) -> Self {
-        Begun {
+        PendingRecord {
             method,
             call: call.clone(),
             request: (method.audit != methods::Audit::Refusals).then(request),
         }
     }
 
-    /// Records the call if it belongs into the log. `error`: why it failed, if it did. `deadline`:
-    /// that of the call.
+    /// Records the finished call if it must be audited. `error` is the reason of its failure, if
+    /// any. `deadline` is the call's deadline.
     pub async fn ended(self, calls: &Arc<Calls>, error: Option<Reason>, deadline: Deadline) {
         if let Some(reason) = error.filter(|reason| is_refusal(*reason)) {
             refused(calls, &self.call, self.method, reason);
@@ -118,8 +119,8 @@ impl Begun {
         }
     }
 
-    /// Records the call with its request, if the log has all calls of the method. Returns whether
-    /// it has.
+    /// Records the call with its request, if every call of the method is audited. Returns whether
+    /// it did.
     fn record(&self, calls: &Calls, error: Option<Reason>) -> bool {
         let Some(request) = &self.request else {
             return false;
@@ -151,26 +152,26 @@ impl Begun {
     }
 }
 
-/// Records a call whose caller goes away before the answer, because its change may still take
-/// effect.
-pub struct Unfinished<'a> {
+/// A drop guard that records a cancelled call, because its write may still take effect.
+pub struct CancelGuard<'a> {
     calls: &'a Calls,
-    begun: Option<&'a Begun>,
+    begun: Option<&'a PendingRecord>,
 }
 
-impl<'a> Unfinished<'a> {
-    pub fn new(calls: &'a Calls, begun: &'a Begun) -> Self {
+impl<'a> CancelGuard<'a> {
+    /// Arms the guard for this call.
+    pub fn new(calls: &'a Calls, begun: &'a PendingRecord) -> Self {
         let begun = Some(begun);
-        Unfinished { calls, begun }
+        CancelGuard { calls, begun }
     }
 
-    /// The work has ended, so [`Begun::ended`] records the call.
+    /// Disarms the guard, because the work has ended and [`PendingRecord::ended`] records the call.
     pub fn finished(mut self) {
         self.begun = None;
     }
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if let Some(begun) = self.begun {
             begun.record(self.calls, Some(Reason::OutcomeUnknown));
@@ -185,8 +186,8 @@ fn is_refusal(reason: Reason) -> bool {
     )
 }
 
-/// Records a call that has failed, if the reason is its caller's role or identity. This is all that
-/// the log has of most methods, so their calls need no [`Begun`].
+/// Records a call that failed because of its caller's role or identity. Most methods are audited
+/// only in this case, so their calls need no [`PendingRecord`].
 pub fn failed(calls: &Calls, call: &Call, method: &Method, reason: Reason) {
     if is_refusal(reason) {
         refused(calls, call, method, reason);
@@ -222,7 +223,7 @@ pub fn credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext,
     record(calls, AuditKind::CredentialRead, call, [about(account)]);
 }
 
-/// Records what a call has done to an account, if its method alone does not tell.
+/// Records an effect of a call on an account that the method's name does not imply.
 pub fn effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
     record(calls, kind, audited_call(call, method), [about(account)]);
 }
@@ -236,9 +237,15 @@ pub fn purged_in_time(calls: &Calls, call: &Call, realm: RealmNumber, account: &
     }
 }
 
-/// Records that a caller got these accounts: each `by_name`, or else their number. The record does
-/// not have the request, because the text of a search is personal data.
-pub(crate) fn accounts_shown(calls: &Calls, call: &Call, method: &Method, accounts: &[&str], by_name: bool) {
+/// Records that these accounts were disclosed to a caller: each one if `by_name`, otherwise their
+/// number. The record omits the request, because the text of a search is personal data.
+pub(crate) fn accounts_disclosed(
+    calls: &Calls,
+    call: &Call,
+    method: &Method,
+    accounts: &[&str],
+    by_name: bool,
+) {
     let call = audited_call(call, method.name);
     if by_name {
         record(calls, AuditKind::Read, call, accounts.iter().copied().map(about));
@@ -271,7 +278,7 @@ fn audited_call(call: &Call, method: &str) -> AuditedCall {
     }
 }
 
-/// Adds entries, each for one call at this time.
+/// Buffers these entries with the current time and a count of one.
 fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoIterator<Item = AuditEntry>) {
     let time = calls.node.clock.now();
     let mut collected = calls.audit.collected.lock();
@@ -295,10 +302,10 @@ fn shortened(text: String, bytes_max: usize) -> String {
     format!("{}…", &text[..text.floor_char_boundary(bytes_max)])
 }
 
-/// Stores the records of this node, as long as it runs.
+/// Flushes this node's audit records periodically, as long as it runs.
 pub async fn keep(calls: Arc<Calls>) {
     loop {
-        drop(tokio::time::timeout(COLLECT, calls.audit.filling_up.notified()).await);
+        drop(tokio::time::timeout(FLUSH_INTERVAL, calls.audit.filling_up.notified()).await);
         flush(&calls).await;
     }
 }
@@ -306,7 +313,7 @@ pub async fn keep(calls: Arc<Calls>) {
 /// Stores all records, if the cluster can store them now.
 pub async fn flush(calls: &Calls) {
     let mut waiting = calls.audit.waiting.lock().await;
-    waiting.put_together(calls);
+    waiting.batch_new_records(calls);
     if !is_stored(&calls.shard) {
         return;
     }
@@ -319,9 +326,10 @@ pub async fn flush(calls: &Calls) {
     }
 }
 
-/// If this takes too long, the records are stored later. The answer must still arrive in time.
+/// Flushes the records before a response, but gives up in time to meet the deadline. The records
+/// are then stored later.
 pub async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
-    drop(tokio::time::timeout(PATIENCE.min(deadline.left() / 2), flush(calls)).await);
+    drop(tokio::time::timeout(FLUSH_WAIT_MAX.min(deadline.left() / 2), flush(calls)).await);
 }
 
 /// Whether the cluster stores the audit log.
@@ -340,22 +348,23 @@ fn feature_of(kind: AuditKind) -> Feature {
 }
 
 async fn store(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
-    let call = Call::of_the_cluster(STORE);
-    match tokio::time::timeout(STORE, router::route(calls, step, &call, None)).await {
+    let call = Call::of_the_cluster(STORE_TIMEOUT);
+    match tokio::time::timeout(STORE_TIMEOUT, router::route(calls, step, &call, None)).await {
         Ok(stored) => stored.map(drop),
         Err(_) => Err(Problem::outcome_unknown().into()),
     }
 }
 
-impl Waiting {
-    /// Takes the new records, logs them, and makes steps of them.
-    fn put_together(&mut self, calls: &Calls) {
+impl PendingBatches {
+    /// Takes the buffered records, writes them to the node's log, and queues them as batches.
+    fn batch_new_records(&mut self, calls: &Calls) {
         let (parts, mut lost) = {
             let mut collected = calls.audit.collected.lock();
             collected.take()
         };
         for part in parts {
-            // Each part needs a time of its own, but none from before the clock was set back.
+            // Each batch needs a unique timestamp. After the clock was set back, the sequence
+            // restarts.
             let (now, next) = (calls.shard.steady_now(), self.last.plus(1));
             self.last = if next > now.plus(STEP_MS_MAX) {
                 now
@@ -366,7 +375,7 @@ impl Waiting {
             let mut parts = Vec::new();
             for (kind, groups) in part.by_kind() {
                 log(kind, &groups);
-                // A leader of the release before would refuse the whole step.
+                // A leader of the previous release would refuse the whole batch.
                 if feature_of(kind) == Feature::AuditLog
                     || feature_level::is_available(&calls.shard, feature_of(kind))
                 {

@@ -1,4 +1,4 @@
-//! What is known about a call besides its message: the caller, the trace and the deadline.
+//! The context of a call: its caller, trace and deadline.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use holdfast_api::methods::Method;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_shard::node::Node;
-use holdfast_node_transport::{self as transport, Presented, Shown, Token};
+use holdfast_node_transport::{self as transport, ClientIdentity, PeerCertificate, Token};
 use holdfast_types::{ANONYMOUS, Actor, Caller, FieldViolation, RealmId, UNVERIFIED, is_reserved_name};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -27,13 +27,13 @@ pub const THE_CLUSTER: &str = "holdfast";
 /// The context of a call.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// The caller. Two callers may use the same request id without a conflict.
+    /// The caller. Two callers may use the same request ID without a conflict.
     pub caller: Caller,
-    /// The realm that it is about, if any. The caller's roles in that realm count.
+    /// The realm that the call addresses, if any. The caller's roles in that realm apply.
     pub realm: Option<RealmId>,
-    /// The certificate that the caller has shown, if any.
-    pub certificate: Option<Arc<Presented>>,
-    /// The token that names the caller, if any. It is not forwarded.
+    /// The client certificate that the caller presented, if any.
+    pub certificate: Option<Arc<PeerCertificate>>,
+    /// The bearer token that identifies the caller, if any. It is not forwarded.
     pub token: Option<Arc<Token>>,
     /// Where the call comes from. `None`: not known, as for a forwarded call.
     pub address: Option<IpAddr>,
@@ -56,19 +56,21 @@ impl Call {
         trace: &TraceContext,
     ) -> Result<Self, Problem> {
         let node = &calls.node;
-        let shown = node
+        let identity = node
             .tls
             .as_ref()
-            .map_or(Shown::NotAsked, |tls| tls.shown(connection));
-        let has_certificate = matches!(shown, Shown::Name(_) | Shown::Nameless(_));
-        let (named, token) = match token(node, &shown, metadata, connection) {
+            .map_or(ClientIdentity::NotAsked, |tls| tls.identity(connection));
+        let has_certificate = matches!(identity, ClientIdentity::Name(_) | ClientIdentity::Nameless(_));
+        let (named, token) = match token(node, &identity, metadata, connection) {
             Ok(Some(token)) => (Ok(token.caller.clone()), Ok(Some(token))),
-            Ok(None) => (caller(shown, metadata), Ok(None)),
-            // With names of its own choice, a stranger could fill the audit log.
-            Err(problem) => (caller(shown, &MetadataMap::new()), Err(problem)),
+            Ok(None) => (caller(identity, metadata), Ok(None)),
+            // Ignores the self-declared name. Otherwise an unauthenticated client could flood the
+            // audit log with distinct names.
+            Err(problem) => (caller(identity, &MetadataMap::new()), Err(problem)),
         };
         let (caller, token) = match named {
-            // The audit record has the serial number of a certificate without a usable name.
+            // Fail later, so that the audit record gets the serial number of the unusable
+            // certificate.
             Err(problem) if has_certificate => (Caller::new(ANONYMOUS), Err(problem)),
             named => (named?, token),
         };
@@ -85,7 +87,7 @@ impl Call {
         Ok(Call { token, ..call })
     }
 
-    /// The context of work that the cluster does by itself.
+    /// The context of internal work, with a deadline `within` from now.
     pub fn of_the_cluster(within: Duration) -> Self {
         Call {
             caller: Caller::new(THE_CLUSTER),
@@ -98,7 +100,7 @@ impl Call {
         }
     }
 
-    /// The serial number of the caller's certificate. Empty: it has shown none.
+    /// The serial number of the caller's certificate. Empty if it presented none.
     pub fn serial_number(&self) -> String {
         let certificate = self.certificate.as_ref();
         certificate.map_or_else(String::new, |certificate| certificate.serial.to_string())
@@ -112,8 +114,7 @@ impl Call {
         }
     }
 
-    /// Completes what the change log records about the actor: an actor without a trace id gets that
-    /// of this call.
+    /// Sets the actor's trace ID for the change log to that of this call, unless it has one.
     pub fn complete(&self, actor: &mut Actor) {
         if actor.trace_id.is_empty() {
             actor.trace_id.clone_from(&self.trace.trace_id);
@@ -121,7 +122,7 @@ impl Call {
     }
 }
 
-/// The actor and the reason in a request that the cluster makes by itself.
+/// The actor and the reason for an internal request.
 pub fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
     v1::RequestContext {
         actor: THE_CLUSTER.to_owned(),
@@ -130,10 +131,10 @@ pub fn context_of_the_cluster(reason: &str) -> v1::RequestContext {
     }
 }
 
-/// The token of a call. A bad one is refused even beside a good certificate.
+/// Verifies the bearer token of a call. An invalid token is refused even with a valid certificate.
 fn token(
     node: &Node,
-    shown: &Shown,
+    identity: &ClientIdentity,
     metadata: &MetadataMap,
     connection: &Extensions,
 ) -> Result<Option<Arc<Token>>, Problem> {
@@ -141,7 +142,7 @@ fn token(
         return Ok(None);
     };
     let token = tls.token(metadata, connection, &*node.clock)?;
-    if token.is_none() && *shown == Shown::Nothing && section.require_identity {
+    if token.is_none() && *identity == ClientIdentity::Nothing && section.require_identity {
         return Err(Problem::new(
             Reason::IdentityNeeded,
             "this node needs a client certificate or a token",
@@ -150,27 +151,27 @@ fn token(
     Ok(token)
 }
 
-/// The name of a caller without a token. With a certificate, it is the name in that. A name that
-/// is not valid is refused, not replaced: under another name, the caller would not find the records
-/// of its earlier requests.
-pub(crate) fn caller(shown: Shown, metadata: &MetadataMap) -> Result<Caller, Problem> {
-    let apart = match shown {
-        Shown::Name(name) if is_reserved_name(&name) => {
+/// The name of a caller without a token: from its certificate, or else self-declared. An invalid
+/// name is refused, not replaced: under another name, the caller would not find the records of its
+/// earlier requests.
+pub(crate) fn caller(identity: ClientIdentity, metadata: &MetadataMap) -> Result<Caller, Problem> {
+    let apart = match identity {
+        ClientIdentity::Name(name) if is_reserved_name(&name) => {
             let otherwise = "must not have a name that begins with `token:` or `match:`";
             return Err(Problem::invalid(vec![FieldViolation::new(
                 "client certificate",
                 otherwise,
             )]));
         }
-        Shown::Name(name) => return Ok(Caller::new(name)),
-        Shown::Nameless(otherwise) => {
+        ClientIdentity::Name(name) => return Ok(Caller::new(name)),
+        ClientIdentity::Nameless(otherwise) => {
             return Err(Problem::invalid(vec![FieldViolation::new(
                 "client certificate",
                 otherwise,
             )]));
         }
-        Shown::Nothing => UNVERIFIED,
-        Shown::NotAsked => "",
+        ClientIdentity::Nothing => UNVERIFIED,
+        ClientIdentity::NotAsked => "",
     };
     let Some(value) = metadata.get(CALLER) else {
         return Ok(Caller::new(ANONYMOUS));
@@ -194,22 +195,25 @@ mod tests {
     #[test]
     fn a_certificates_name_has_precedence_over_the_given_one() {
         let mut metadata = MetadataMap::new();
-        let named = |shown: &Shown, metadata: &MetadataMap| {
-            caller(shown.clone(), metadata).map(|caller| caller.as_str().to_owned())
+        let named = |identity: &ClientIdentity, metadata: &MetadataMap| {
+            caller(identity.clone(), metadata).map(|caller| caller.as_str().to_owned())
         };
-        let certificate = Shown::Name("crm.example".into());
-        assert_eq!(named(&Shown::NotAsked, &metadata).unwrap(), "anonymous");
-        assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "anonymous");
+        let certificate = ClientIdentity::Name("crm.example".into());
+        assert_eq!(named(&ClientIdentity::NotAsked, &metadata).unwrap(), "anonymous");
+        assert_eq!(named(&ClientIdentity::Nothing, &metadata).unwrap(), "anonymous");
         metadata.insert(CALLER, "billing".parse().unwrap());
-        assert_eq!(named(&Shown::NotAsked, &metadata).unwrap(), "billing");
+        assert_eq!(named(&ClientIdentity::NotAsked, &metadata).unwrap(), "billing");
         assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
         // A caller without a certificate cannot take the name in the certificate of another caller.
-        assert_eq!(named(&Shown::Nothing, &metadata).unwrap(), "unverified:billing");
-        let problem = named(&Shown::Nameless("has no name"), &metadata).unwrap_err();
+        assert_eq!(
+            named(&ClientIdentity::Nothing, &metadata).unwrap(),
+            "unverified:billing"
+        );
+        let problem = named(&ClientIdentity::Nameless("has no name"), &metadata).unwrap_err();
         assert_eq!(problem.violations[0].field, "client certificate");
         for bad in [String::new(), "x".repeat(129)] {
             metadata.insert(CALLER, bad.parse().unwrap());
-            let problem = named(&Shown::NotAsked, &metadata).unwrap_err();
+            let problem = named(&ClientIdentity::NotAsked, &metadata).unwrap_err();
             assert_eq!(problem.violations[0].field, CALLER);
             assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
         }

@@ -1,5 +1,5 @@
-//! Keeps calls away from a cluster that they are not meant for. Behind a tunnel, or after addresses
-//! were handed out anew, a client can reach another cluster at an address that it knows.
+//! Refuses calls that are meant for another cluster. Behind a tunnel, or after addresses were
+//! reassigned, a client can reach another cluster at a known address.
 
 use holdfast_api::CLUSTER_KEY;
 use holdfast_api::methods::Method;
@@ -8,7 +8,7 @@ use tonic::Status;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use uuid::Uuid;
 
-/// The ID of this node's cluster.
+/// The ID of this node's cluster, also as a metadata value.
 pub struct OwnCluster {
     id: Uuid,
     value: MetadataValue<Ascii>,
@@ -24,7 +24,7 @@ impl OwnCluster {
         answer.insert(CLUSTER_KEY, self.value.clone());
     }
 
-    /// Refuses a request that names another cluster. The refusal names no leader.
+    /// Refuses a request that names another cluster. The refusal has no leader hint.
     pub fn check(&self, method: &Method, request: &MetadataMap) -> Result<(), Status> {
         let Some(named) = request.get(CLUSTER_KEY) else {
             return Ok(());

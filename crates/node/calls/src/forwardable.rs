@@ -1,9 +1,9 @@
-//! The requests that a node can forward to the leader, and what is declared about each.
+//! The requests that a node can forward to the leader, and their properties.
 //!
-//! A public request is forwardable if the `route` of its method says so, and the method's other
-//! options say the rest. A *step* is a request that a node sends on behalf of a stream or of
-//! itself. Steps are listed here. `forward` in `holdfast-node-services` carries both out, and does
-//! not compile until each has its implementation of `OnLeader` or `Read`.
+//! A public request is forwardable if the `route` option of its method says so, and the method's
+//! other options give its properties. A *step* is an internal request that a node sends for a
+//! stream or for itself. Steps are listed here. `forward` in `holdfast-node-services` executes both
+//! kinds, and does not compile until each implements `OnLeader` or `Read`.
 
 use bytes::Bytes;
 use holdfast_api::methods::{Callers, Effect, IMPORT_ACCOUNTS, Rpc, realm_of};
@@ -14,38 +14,40 @@ use prost::{DecodeError, Message};
 
 /// A request that a node can forward to the leader.
 pub trait Forwardable: Message + Default + Clone + Sync + 'static {
-    /// The answer.
+    /// The response message.
     type Response: Message + Default;
-    /// The name that nodes use for it. Nodes of other releases rely on it.
+    /// The request's name on the wire. Nodes of other releases rely on it.
     const NAME: &'static str;
-    /// Who may send it.
+    /// The roles that may send the request.
     const CALLERS: Callers;
-    /// Whether sending it twice has only one effect.
-    const REPEATABLE: bool;
-    /// The permit that it needs on the leader if another node forwards it.
+    /// Whether the request is idempotent, so that a retry is safe.
+    const IDEMPOTENT: bool;
+    /// The permit that the request needs on the leader when it is forwarded.
     const WORK: Option<Work>;
 
-    /// The realm that it is about.
-    fn about(&self) -> Option<RealmId>;
+    /// The realm that the request addresses.
+    fn addressed_realm(&self) -> Option<RealmId>;
 }
 
-/// A request to the leader without its types, so that the code around it is compiled only once.
-pub trait Question: Send {
+/// A type-erased request to the leader, so that the forwarding code is compiled only once.
+pub trait ErasedRequest: Send {
     /// Its [`Forwardable::NAME`].
     fn name(&self) -> &'static str;
-    /// The request as it is sent.
+    /// The encoded request.
     fn encoded(&self) -> Vec<u8>;
-    /// Reads and keeps the leader's answer.
+    /// Decodes and stores the leader's response.
     fn answered(&mut self, answer: Bytes) -> Result<(), DecodeError>;
 }
 
 /// A request, and its response once there is one.
 pub struct Exchange<'m, M: Forwardable> {
     pub(crate) request: &'m M,
+    /// The response. `None` until the request has succeeded.
     pub response: Option<M::Response>,
 }
 
 impl<'m, M: Forwardable> Exchange<'m, M> {
+    /// An exchange that has no response yet.
     pub fn of(request: &'m M) -> Self {
         Exchange {
             request,
@@ -54,7 +56,7 @@ impl<'m, M: Forwardable> Exchange<'m, M> {
     }
 }
 
-impl<M: Forwardable> Question for Exchange<'_, M> {
+impl<M: Forwardable> ErasedRequest for Exchange<'_, M> {
     fn name(&self) -> &'static str {
         M::NAME
     }
@@ -77,10 +79,10 @@ macro_rules! method {
             type Response = v1::$response;
             const NAME: &'static str = Self::METHOD.name;
             const CALLERS: Callers = Self::METHOD.callers;
-            const REPEATABLE: bool = !matches!(Self::METHOD.effect, Effect::Unrepeatable);
+            const IDEMPOTENT: bool = !matches!(Self::METHOD.effect, Effect::Unrepeatable);
             const WORK: Option<Work> = Work::of(Self::METHOD);
 
-            fn about(&self) -> Option<RealmId> {
+            fn addressed_realm(&self) -> Option<RealmId> {
                 self.realm()
             }
         }
@@ -89,8 +91,8 @@ macro_rules! method {
 
 holdfast_api::for_each_unary_method!(method);
 
-/// Calls a macro once for each step, with its answer, its callers, its permit and the name of
-/// its realm. Every step must be safe to repeat.
+/// Calls a macro once for each internal request, with its response type, its callers, its permit
+/// and the name of its realm. Each of these requests must be idempotent.
 #[macro_export]
 macro_rules! for_each_step {
     ($each:ident) => {
@@ -104,7 +106,7 @@ macro_rules! for_each_step {
         $each! { ImportCheckpoint -> internal::ImportState, IMPORT_ACCOUNTS.callers, None,
         |checkpoint| Some(&checkpoint.parent) }
         $each! { BackupStep -> v1::RecordBackupResponse, Callers::All, None, |_| None }
-        // A repeated one replaces its rows with equal ones.
+        // Idempotent, because a retry overwrites its rows with the same values.
         $each! { AuditStep -> internal::AuditReply, Callers::All, None, |_| None }
     };
 }
@@ -115,10 +117,10 @@ macro_rules! step {
             type Response = $response;
             const NAME: &'static str = concat!("holdfast.internal.v1.", stringify!($step));
             const CALLERS: Callers = $callers;
-            const REPEATABLE: bool = true;
+            const IDEMPOTENT: bool = true;
             const WORK: Option<Work> = $work;
 
-            fn about(&self) -> Option<RealmId> {
+            fn addressed_realm(&self) -> Option<RealmId> {
                 let parent: fn(&Self) -> Option<&String> = $parent;
                 realm_of(&[parent(self)?])
             }

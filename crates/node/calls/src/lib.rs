@@ -1,13 +1,12 @@
-//! What all calls have in common, whichever service they are for.
+//! The handling that all calls share, whichever service they are for.
 //!
-//! A `call` has a caller, a trace and a deadline. `access` decides whether the caller may make it,
-//! and `audit` records it. The `router` has the leader carry out a mutation, and waits during
-//! elections. There, `mutations` hands those of accounts to the write path. `forwardable` says
-//! which requests can go to the leader. `telemetry` observes each call, for metrics and traces, for
-//! the recent `load` and for the log of `slow_requests`. `shares` limits the rate of realms and
-//! callers. `writers` counts the writes of each caller.
+//! A `call` has a caller, a trace and a deadline. `access` authorizes it, and `audit` records it.
+//! The `router` sends a mutation to the leader, and waits during elections. On the leader,
+//! `mutations` passes account mutations to the write path. `forwardable` lists the requests that
+//! can be forwarded. `telemetry` observes each call, for metrics, traces, the recent `load` and the
+//! log of `slow_requests`. `rate_limits` limits the request rate of realms and callers. `writers`
+//! counts the writes of each caller.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod access;
 pub mod audit;
@@ -16,8 +15,8 @@ mod cluster_id;
 pub mod forwardable;
 mod load;
 pub mod mutations;
+pub(crate) mod rate_limits;
 pub mod router;
-pub(crate) mod shares;
 mod slow_requests;
 pub mod telemetry;
 mod writers;
@@ -32,26 +31,35 @@ use holdfast_node_write::Writer;
 use self::audit::Audit;
 use self::cluster_id::OwnCluster;
 use self::load::Load;
-use self::shares::Rates;
+use self::rate_limits::RateLimiter;
 use self::slow_requests::SlowRequests;
 use self::writers::Writers;
 
-/// What a node needs to carry out a call and to keep a record of it.
+/// The state that a node needs to execute and record calls.
 pub struct Calls {
+    /// The process that serves the calls.
     pub node: Arc<Node>,
+    /// The replica that the calls read.
     pub shard: Arc<Shard>,
+    /// The write path, used while this node leads.
     pub writer: Arc<Writer>,
+    /// Checks the cluster ID that a client expects.
     pub cluster: OwnCluster,
+    /// The rates and latencies of recent calls.
     pub load: Load,
+    /// The recent writes of each caller.
     pub writers: Writers,
-    pub rates: Rates,
+    /// The rate limiters of realms and callers.
+    pub rates: RateLimiter,
+    /// The most recent slow requests.
     pub slow_requests: SlowRequests,
-    /// `None`: this node exports no traces.
+    /// The exporter of spans. `None`: this node exports no traces.
     pub exporter: Option<SpanExporter>,
     audit: Audit,
 }
 
 impl Calls {
+    /// Creates the state for a node with this write path.
     pub fn new(writer: &Arc<Writer>, exporter: Option<SpanExporter>) -> Self {
         Calls {
             node: writer.node.clone(),
@@ -60,15 +68,15 @@ impl Calls {
             cluster: OwnCluster::new(writer.node.config.cluster.id),
             load: Load::new(),
             writers: Writers::new(writer.node.started_wall),
-            rates: Rates::default(),
+            rates: RateLimiter::default(),
             slow_requests: SlowRequests::new(writer.node.config.log.slow_request_ms),
             exporter,
             audit: Audit::default(),
         }
     }
 
-    /// The share of requests that this node exports as traces, unless their callers have decided.
-    /// `None`: it exports none.
+    /// The fraction of requests that this node exports as traces, unless their callers have
+    /// decided. `None`: it exports none.
     pub fn sampling_ratio(&self) -> Option<f64> {
         let exporter = self.exporter.as_ref();
         exporter.map(|_| self.node.config.traces.sampling_ratio)

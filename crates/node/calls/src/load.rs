@@ -1,9 +1,8 @@
 //! The recent load of this node: how many calls each method had, how many failed, and how long they
 //! took.
 //!
-//! Prometheus has the same numbers for as long as it keeps them. This module has the last ten
-//! seconds of each method, and the last hour of all together. The console and `holdfast top` show
-//! them, and work without Prometheus.
+//! Prometheus gets the same numbers. This module keeps the last ten seconds of each method, and the
+//! last hour in total, so that the console and `holdfast top` work without Prometheus.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Code;
 
-/// The rates are averages over about this many seconds. The counters are copied once a second.
+/// The rates are averages over about this many seconds. A snapshot of the counters is taken once a
+/// second.
 pub(super) const SECONDS: usize = 10;
 /// The number of samples in an hour. One is taken every [`SECONDS`].
 const SAMPLES: usize = 3_600 / SECONDS;
@@ -28,12 +28,12 @@ const OCTAVES: usize = 27;
 /// The binary logarithm of the first bucket's end, microseconds.
 const FIRST: u32 = 6;
 
-/// The calls of all methods since the start.
+/// The call counters of all methods since the node started.
 #[derive(Debug)]
 pub struct Load {
     methods: Vec<Counters>,
-    /// Copies of the counters, oldest first.
-    copies: Mutex<VecDeque<Copied>>,
+    /// Snapshots of the counters, oldest first.
+    snapshots: Mutex<VecDeque<Snapshot>>,
     history: Mutex<History>,
 }
 
@@ -41,7 +41,7 @@ pub struct Load {
 struct History {
     /// Oldest first.
     samples: VecDeque<v1::LoadSample>,
-    /// When the last sample ended, and the reads and the writes until then.
+    /// When the last sample ended, and the totals of reads and writes at that time.
     before: (Instant, [Counts; 2]),
 }
 
@@ -52,12 +52,12 @@ struct Counters {
 }
 
 #[derive(Debug)]
-struct Copied {
+struct Snapshot {
     at: Instant,
     methods: Vec<Counts>,
 }
 
-/// The calls of one method.
+/// The failure count and the latency histogram of one method.
 #[derive(Debug, Clone)]
 struct Counts {
     failures: u64,
@@ -72,13 +72,13 @@ impl Load {
         };
         let load = Load {
             methods: methods::ALL.iter().map(|_| counters()).collect(),
-            copies: Mutex::default(),
+            snapshots: Mutex::default(),
             history: Mutex::new(History {
                 samples: VecDeque::new(),
                 before: (Instant::now(), [Counts::NONE; 2]),
             }),
         };
-        load.copy();
+        load.take_snapshot();
         load
     }
 
@@ -91,16 +91,16 @@ impl Load {
         }
     }
 
-    /// Copies the counters. To be called once a second.
-    pub fn copy(&self) {
-        let copied = Copied {
+    /// Takes a snapshot of the counters. To be called once a second.
+    pub fn take_snapshot(&self) {
+        let snapshot = Snapshot {
             at: Instant::now(),
             methods: self.methods.iter().map(Counters::read).collect(),
         };
-        let mut copies = self.copies.lock();
-        copies.push_back(copied);
-        if copies.len() > SECONDS {
-            copies.pop_front();
+        let mut snapshots = self.snapshots.lock();
+        snapshots.push_back(snapshot);
+        if snapshots.len() > SECONDS {
+            snapshots.pop_front();
         }
     }
 
@@ -138,10 +138,10 @@ impl Load {
         self.history.lock().samples.iter().copied().collect()
     }
 
-    /// The time since the oldest copy, and the methods that were called in it.
+    /// The time since the oldest snapshot, and the load of each method that was called since.
     pub fn recent(&self) -> (Duration, Vec<v1::MethodLoad>) {
-        let copies = self.copies.lock();
-        let Some(oldest) = copies.front() else {
+        let snapshots = self.snapshots.lock();
+        let Some(oldest) = snapshots.front() else {
             return (Duration::ZERO, Vec::new());
         };
         let window = oldest.at.elapsed();
@@ -181,7 +181,7 @@ impl Counts {
         self.calls.iter().sum()
     }
 
-    /// `None`: there were no calls.
+    /// The 99th percentile of the latency. `None`: there were no calls.
     fn p99(&self) -> Option<Duration> {
         let calls = self.total();
         (calls > 0).then(|| self.quantile(calls - calls / 100))
@@ -194,7 +194,7 @@ impl Counts {
         }
     }
 
-    /// `None`: there were no calls.
+    /// The rates and latencies over `window`. `None`: there were no calls.
     fn message(&self, method: &str, window: Duration) -> Option<v1::MethodLoad> {
         let calls = self.total();
         let seconds = window.as_secs_f64();
@@ -246,7 +246,7 @@ fn bucket(took: Duration) -> usize {
     bucket.min(BUCKETS - 1)
 }
 
-/// The end of a bucket.
+/// The upper bound of a bucket.
 fn end_of(bucket: usize) -> Duration {
     let Some(bucket) = bucket.checked_sub(1) else {
         return Duration::from_micros(1 << FIRST);
@@ -275,9 +275,9 @@ mod tests {
         let load = Load::new();
         let took = Duration::from_millis(1);
         load.ended(&methods::GET_ACCOUNT, Code::Ok, Duration::from_secs(5));
-        load.copy();
+        load.take_snapshot();
         for _ in 1..SECONDS {
-            load.copy();
+            load.take_snapshot();
         }
         for _ in 0..98 {
             load.ended(&methods::GET_ACCOUNT, Code::NotFound, took);

@@ -1,4 +1,4 @@
-//! The way of account mutations into the write path, on the leader.
+//! Passes account mutations to the write path, on the leader.
 
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ type Changed = (RealmId, Done);
 /// The name of the realm, and a request that is ready for the write path.
 pub type Prepared = Result<(RealmId, Request), Failure>;
 
-/// Sends a well-formed mutation down the write path.
+/// Executes a well-formed mutation through the write path.
 ///
 /// Rust compiles an `async fn` in the crate that polls it. The box keeps the write path out of the
 /// crate of the handlers.
-pub fn carry_out<'a>(
+pub fn execute<'a>(
     calls: &'a Calls,
     mutation: mutations::WriteRequest,
     call: &'a Call,
@@ -49,8 +49,8 @@ pub fn carry_out<'a>(
     })
 }
 
-/// An account that comes back from a merge or an export may bring legal holds. The audit log has
-/// those, like the ones that are placed.
+/// Audits the legal holds that an account brings back when it is imported or its merge is undone,
+/// like holds that are newly placed.
 fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Changed) -> Changed {
     let (realm, done) = &changed;
     let is_back = is_undo || done.action == Some(ImportAction::Created);
@@ -66,7 +66,7 @@ fn with_holds_audited(calls: &Calls, call: &Call, is_undo: bool, changed: Change
     changed
 }
 
-/// The requests for many mutations, for [`carry_out_all`].
+/// Prepares many mutations for [`execute_all`].
 pub async fn requests_of(
     writer: &Writer,
     mutations: Vec<Result<mutations::WriteRequest, Rejection>>,
@@ -83,10 +83,10 @@ pub async fn requests_of(
     Ok(join_all(requests).await)
 }
 
-/// Sends many requests down the write path. Returns an answer to each. They take effect in their
-/// order and in one log entry, unless an upgrade from release 0.1.0 is unfinished. They have none
-/// before their `turn` has come. It is boxed like [`carry_out`].
-pub fn carry_out_all<'a>(
+/// Executes many requests through the write path, and returns an answer for each. They take effect
+/// in order and in one log entry, except at feature level 1. They are queued only once `turn`
+/// completes. The future is boxed for the same reason as in [`execute`].
+pub fn execute_all<'a>(
     calls: &'a Calls,
     prepared: Vec<Prepared>,
     call: &'a Call,
@@ -134,7 +134,8 @@ async fn admit(
     if let Some(transaction) = mutation.operation.transaction() {
         collections::require_for(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
-    // A comparison has no effect from which rights could follow, but it tells of secrets.
+    // A comparison during a migration writes nothing, so its plan requires no rights. But its
+    // result reveals information about secrets.
     if mutation.operation.moves() {
         for role in [Role::Mover, Role::Login] {
             rules::require(&writer.shard, &call.caller, Some(&realm.value.id), &[role])?;

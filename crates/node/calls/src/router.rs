@@ -1,12 +1,12 @@
-//! Where a mutation is carried out: here if this node leads the shard, otherwise on the leader, one
-//! hop away.
+//! Routes a mutation: executes it locally if this node leads the shard, and otherwise forwards it
+//! to the leader.
 //!
 //! The router hides elections. While there is no leader, it waits. It retries a mutation that
-//! certainly had no effect. It also retries one that may have had an effect, if the request id
-//! makes that harmless. It gives up if there is no leader for [`PATIENCE`], or shortly before the
-//! caller's deadline. Then it reports the true outcome: if one attempt may have had an effect, a
-//! later "no leader" does not hide that. A node that is not a member does not wait, because it will
-//! not hear of a new leader.
+//! certainly had no effect. It also retries one that may have had an effect, if the request ID
+//! makes the retry idempotent. It gives up if there is no leader for [`LEADER_WAIT`], or shortly
+//! before the caller's deadline. Then it reports the true outcome: if one attempt may have had an
+//! effect, a later "no leader" does not hide that. A node that is not a member does not wait,
+//! because it will not hear of a new leader.
 //!
 //! Only [`route`] and [`Exchange`] know the types of a request. The rest is compiled once for all
 //! methods.
@@ -31,33 +31,35 @@ use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, settles};
 
 use crate::call::Call;
-use crate::forwardable::{Exchange, Forwardable, Question};
+use crate::forwardable::{ErasedRequest, Exchange, Forwardable};
 use crate::{Calls, access};
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
 /// elections.
-const PATIENCE: Duration = Duration::from_secs(8);
+const LEADER_WAIT: Duration = Duration::from_secs(8);
 /// The pause before the first retry. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(320);
 /// The time that must be left before the deadline for another attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
-/// A request that changes data, as the leader carries it out.
+/// A request that changes data, and is executed on the leader.
 ///
-/// `Layer` is the state of the layer that carries it out. Requests are types of `holdfast-api`, so
-/// Rust lets another crate implement this trait only if it names a type of its own.
+/// `Layer` is the state type of the layer that executes it. It exists for Rust's orphan rule:
+/// requests are types of `holdfast-api`, so another crate must name a type of its own to implement
+/// this trait.
 pub trait OnLeader<Layer>: Forwardable {
-    /// Whether the next leader continues what this one has begun, if the request is sent again.
-    const CONTINUES: bool = Self::REPEATABLE;
+    /// Whether a retry on the next leader resumes the work that the previous leader began.
+    const RESUMES_ON_NEXT_LEADER: bool = Self::IDEMPOTENT;
 
-    /// The feature without which the leader may run a release that ignores one of its fields.
+    /// The feature that the cluster must have before the request is forwarded. Without it, a leader
+    /// of an older release would ignore one of the request's fields.
     fn feature(&self) -> Option<Feature> {
         None
     }
 
-    /// Carries it out on the leader. Any other node returns [`Reason::NotLeader`]. `permit` is
-    /// released when the work has ended, which may be after the caller stopped waiting.
+    /// Executes the request on the leader. Any other node returns [`Reason::NotLeader`]. `permit`
+    /// is released when the work has ended, which may be after the caller stopped waiting.
     fn run(
         self,
         calls: &Calls,
@@ -77,19 +79,19 @@ fn final_failure(last: Failure, unknown: bool) -> Failure {
     }
 }
 
-/// What the router needs to know of a kind of mutation.
+/// The properties of a mutation type that the router needs.
 #[derive(Clone, Copy)]
-struct Rules {
+struct RoutingRules {
     callers: Callers,
-    is_repeatable: bool,
+    is_idempotent: bool,
     continues: bool,
 }
 
-/// A mutation without its types.
+/// A type-erased mutation.
 trait Routed: Send {
     fn feature(&self) -> Option<Feature>;
-    fn question(&mut self) -> &mut dyn Question;
-    /// Carries it out on this node, and keeps the response.
+    fn exchange(&mut self) -> &mut dyn ErasedRequest;
+    /// Executes the mutation on this node, and stores the response.
     fn run<'a>(
         &'a mut self,
         calls: &'a Calls,
@@ -105,7 +107,7 @@ impl<Layer, M: OnLeader<Layer>> Routed for Typed<'_, Layer, M> {
         self.0.request.feature()
     }
 
-    fn question(&mut self) -> &mut dyn Question {
+    fn exchange(&mut self) -> &mut dyn ErasedRequest {
         &mut self.0
     }
 
@@ -122,35 +124,35 @@ impl<Layer, M: OnLeader<Layer>> Routed for Typed<'_, Layer, M> {
     }
 }
 
-/// Has the leader carry out a mutation.
+/// Executes a mutation on the leader, forwarding and retrying it as needed.
 pub async fn route<Layer, M: OnLeader<Layer>>(
     calls: &Calls,
     message: &M,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<M::Response, Failure> {
-    let rules = Rules {
+    let rules = RoutingRules {
         callers: M::CALLERS,
-        is_repeatable: M::REPEATABLE,
-        continues: M::CONTINUES,
+        is_idempotent: M::IDEMPOTENT,
+        continues: M::RESUMES_ON_NEXT_LEADER,
     };
     let mut typed = Typed(Exchange::of(message), PhantomData);
-    until_settled(calls, &mut typed, rules, call, permit).await?;
+    retry_until_settled(calls, &mut typed, rules, call, permit).await?;
     Ok(typed
         .0
         .response
         .expect("a mutation succeeds only with a response"))
 }
 
-/// Makes attempts until one succeeds, or no further one is safe or in time.
-async fn until_settled(
+/// Retries until an attempt succeeds, or another attempt would be unsafe or too late.
+async fn retry_until_settled(
     calls: &Calls,
     mutation: &mut dyn Routed,
-    rules: Rules,
+    rules: RoutingRules,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(), Failure> {
-    let mut give_up = call.deadline.at_most(PATIENCE);
+    let mut give_up = call.deadline.at_most(LEADER_WAIT);
     let mut leadership = calls.shard.group.leadership();
     let mut pause = PAUSE;
     let mut unknown = false;
@@ -161,8 +163,8 @@ async fn until_settled(
             return Err(not_a_member(unknown));
         }
         let attempt = match seen.leader {
-            // As the leader, this node knows the newest access rules. It may not have known them
-            // when it received the call.
+            // Authorize again: as the leader, this node knows the newest access rules. It may not
+            // have known them when it received the call.
             _ if seen.is_me && seen.ready => match access::admit(&calls.shard, rules.callers, call).await {
                 Ok(()) => mutation.run(calls, call, permit.clone()).await,
                 Err(refusal) => Err(refusal),
@@ -173,11 +175,11 @@ async fn until_settled(
             Some(leader) if leader != calls.node.id() => {
                 tokio::select! {
                     biased;
-                    // Boxed. Otherwise the leader would reserve memory for it in each change.
+                    // Boxed. Otherwise the leader would reserve memory for it in each write.
                     result = Box::pin(forward(&calls.shard, leader, mutation, call)) => result,
-                    // The leader may be frozen or cut off. Its successor can be asked if repeating
-                    // the mutation is safe.
-                    () = succeeded(&calls.shard, leader), if rules.is_repeatable => {
+                    // The leader may be frozen or partitioned. An idempotent mutation can be
+                    // retried on its successor.
+                    () = leader_changed(&calls.shard, leader), if rules.is_idempotent => {
                         reached!("router.successor-asked");
                         Err(Problem::outcome_unknown().into())
                     }
@@ -187,19 +189,19 @@ async fn until_settled(
         };
         let Err(failure) = attempt else { return Ok(()) };
         unknown |= failure.may_have_applied();
-        let elsewhere = matches!(failure, Failure::There(_));
+        let elsewhere = matches!(failure, Failure::Remote(_));
         let again = match failure.reason() {
             Reason::NotLeader | Reason::NoLeader | Reason::ClockSkew => {
                 if failure.may_have_applied() {
-                    // This leader has worked on the change, perhaps for minutes. The wait for the
-                    // next leader begins now.
-                    give_up = call.deadline.at_most(PATIENCE);
+                    // The old leader has worked on the mutation, perhaps for minutes. So the
+                    // timeout for finding the next leader restarts.
+                    give_up = call.deadline.at_most(LEADER_WAIT);
                 }
                 rules.continues || !unknown
             }
-            // The leader is stopping, and will hand over.
-            Reason::NodeNotServing if elsewhere => rules.is_repeatable || !unknown,
-            Reason::OutcomeUnknown => rules.is_repeatable,
+            // The leader is shutting down, and will transfer leadership.
+            Reason::NodeNotServing if elsewhere => rules.is_idempotent || !unknown,
+            Reason::OutcomeUnknown => rules.is_idempotent,
             _ => false,
         };
         if !again || give_up.left() < pause + ATTEMPT_MIN {
@@ -229,7 +231,7 @@ fn not_a_member(unknown: bool) -> Failure {
 }
 
 /// Waits until a node other than `leader` leads.
-async fn succeeded(shard: &Shard, leader: NodeId) {
+async fn leader_changed(shard: &Shard, leader: NodeId) {
     let mut leadership = shard.group.leadership();
     let ended = leadership
         .wait_for(|now| now.leader.is_some_and(|now| now != leader))
@@ -248,12 +250,13 @@ async fn forward(
     mutation: &mut dyn Routed,
     call: &Call,
 ) -> Result<(), Failure> {
-    // An import may outlast its certificate, whose dates the leader does not know.
+    // An import may outlive its caller's certificate, whose validity period the leader does not
+    // know.
     access::check_identity(shard, call)?;
     if let Some(feature) = mutation.feature() {
         Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
     }
-    let answer = ask(shard, leader, mutation.question(), call)?;
+    let answer = send_to_leader(shard, leader, mutation.exchange(), call)?;
     reached!("router.forwarded");
     let result = answer.await;
     count_forwarded(result.as_ref().err());
@@ -276,12 +279,12 @@ fn unreadable(error: &prost::DecodeError, leader: NodeId, call: &Call) -> Failur
     Problem::outcome_unknown().into()
 }
 
-/// Sends a request to the leader. Fails if the leader cannot be asked. Otherwise, the result waits
-/// for the answer, and gives it to `question`.
-pub fn ask<'a>(
+/// Sends a request to the leader. Fails if it cannot be sent. The returned future waits for the
+/// response, and stores it in `exchange`.
+pub fn send_to_leader<'a>(
     shard: &Shard,
     leader: NodeId,
-    question: &'a mut dyn Question,
+    exchange: &'a mut dyn ErasedRequest,
     call: &'a Call,
 ) -> Result<BoxFuture<'a, Result<(), Failure>>, Failure> {
     let address = shard.group.with_member(leader, |member| member.peer.clone());
@@ -298,8 +301,8 @@ pub fn ask<'a>(
     let mut client = shard.node.peers.client(&address)?;
     let mut request = tonic::Request::new(ForwardRequest {
         header: Some(shard.header(leader)),
-        method: question.name().to_owned(),
-        request: question.encoded().into(),
+        method: exchange.name().to_owned(),
+        request: exchange.encoded().into(),
         caller: call.caller.as_str().to_owned(),
         caller_certificate: call.serial_number(),
         deadline_ms: u32::try_from(budget.as_millis()).unwrap_or(u32::MAX),
@@ -309,22 +312,22 @@ pub fn ask<'a>(
     Ok(Box::pin(async move {
         match tokio::time::timeout(budget, client.forward(request)).await {
             Err(_) => Err(Problem::outcome_unknown().into()),
-            Ok(Err(status)) => Err(said_by_leader(status)),
-            Ok(Ok(reply)) => question
+            Ok(Err(status)) => Err(failure_from_leader(status)),
+            Ok(Ok(reply)) => exchange
                 .answered(reply.into_inner().response)
                 .map_err(|error| unreadable(&error, leader, call)),
         }
     }))
 }
 
-fn said_by_leader(status: tonic::Status) -> Failure {
+fn failure_from_leader(status: tonic::Status) -> Failure {
     match ErrorView::of(&status) {
-        Some(_) => Failure::There(Box::new(status)),
+        Some(_) => Failure::Remote(Box::new(status)),
         None if tonic::was_refused(&status) => {
             reached!("router.leader-not-there");
             Failure::no_leader("the last known leader does not respond")
         }
-        // This is an error of the transport, so the request may have arrived.
+        // A transport error: the request may have arrived.
         None => Problem::outcome_unknown().into(),
     }
 }

@@ -34,7 +34,7 @@ pub struct SlowRequests {
 struct State {
     /// Newest first.
     latest: VecDeque<v1::RequestTiming>,
-    /// Slow requests since the last second began.
+    /// The number of slow requests in the current second.
     in_this_second: u64,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Ended<'a> {
     pub(crate) trace_id: &'a str,
     pub(crate) code: Code,
     pub(crate) duration: Duration,
-    /// Another node had forwarded it to this one.
+    /// Whether another node forwarded the request to this one.
     pub(crate) forwarded: bool,
 }
 
@@ -64,7 +64,7 @@ impl SlowRequests {
         request: &Ended<'_>,
         timeline: &Timeline,
     ) -> bool {
-        if self.limit.is_none_or(|limit| request.duration < limit) || !should_be_quick(request.method) {
+        if self.limit.is_none_or(|limit| request.duration < limit) || !is_expected_quick(request.method) {
             return false;
         }
         let spent = timeline.spent();
@@ -99,8 +99,8 @@ impl SlowRequests {
     }
 }
 
-/// Whether the calls of this method should be answered soon. Parts of imports are not methods.
-fn should_be_quick(name: &str) -> bool {
+/// Whether this method is expected to answer quickly. The internal requests of imports are not.
+fn is_expected_quick(name: &str) -> bool {
     let mut methods = methods::ALL.iter();
     methods.any(|method| method.name == name && method.is_quick())
 }
@@ -124,7 +124,7 @@ fn message(now: Millis, request: &Ended<'_>, spent: &[Duration]) -> v1::RequestT
     }
 }
 
-/// Stages of less than a millisecond are left out.
+/// Logs a slow request with its time per stage, omitting stages of less than a millisecond.
 fn log(request: &Ended<'_>, spent: &[Duration]) {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let of = |stage: Stage| Some(millis(spent[stage as usize])).filter(|ms| *ms > 0);

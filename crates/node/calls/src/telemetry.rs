@@ -1,7 +1,7 @@
-//! Observes every public call: a span with its trace id, metrics, the log of slow requests, and the
+//! Observes every public call: a span with its trace ID, metrics, the log of slow requests, and the
 //! export of traces.
 //!
-//! There is no personal data at any log level: spans have the method and the trace id, metrics the
+//! There is no personal data at any log level: spans have the method and the trace ID, metrics the
 //! method and the code.
 
 use std::future::Future;
@@ -25,27 +25,27 @@ use tracing::Instrument;
 use crate::Calls;
 use crate::slow_requests::Ended;
 
-/// How a request has reached its handler.
+/// How a request arrived at its handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
-    /// Alone, just now.
+pub enum Arrival {
+    /// As a call of its own.
     Alone,
-    /// In a batch, just now.
+    /// In a batch, without waiting for a read barrier.
     Batched,
-    /// It is a read, which has waited for the barrier of its batch since this time.
+    /// In a batch, after waiting for the batch's read barrier since this time.
     Confirmed(Instant),
 }
 
-/// A request that another node has forwarded. It ends when this is dropped, whether it was answered
-/// or given up.
+/// Observes a request that another node has forwarded. It is reported on drop, whether it was
+/// answered or cancelled.
 pub struct Forwarded<'a> {
     calls: &'a Calls,
     method: &'a str,
     trace: &'a TraceContext,
     started: Instant,
-    /// How it spends its time.
+    /// The time that the request spends in each stage.
     pub timeline: Timeline,
-    /// The code of the answer, once there is one.
+    /// The status code of the response. `Cancelled` until there is one.
     pub code: Code,
 }
 
@@ -88,7 +88,7 @@ fn report(calls: &Calls, ended: &Ended<'_>, trace: &TraceContext, timeline: &Tim
         metrics::counter!(SLOW_REQUESTS_TOTAL).increment(1);
     }
     if let (Some(exporter), Some(ids)) = (&calls.exporter, trace.span)
-        && let Some(steps) = timeline.take_steps()
+        && let Some(stage_spans) = timeline.take_stage_spans()
     {
         exporter.send(RequestSpans {
             ids,
@@ -96,7 +96,7 @@ fn report(calls: &Calls, ended: &Ended<'_>, trace: &TraceContext, timeline: &Tim
             method: ended.method.to_owned(),
             code: ended.code,
             forwarded: ended.forwarded,
-            steps,
+            stage_spans,
             ended: SystemTime::now(),
             duration: ended.duration,
         });
@@ -107,12 +107,13 @@ fn report(calls: &Calls, ended: &Ended<'_>, trace: &TraceContext, timeline: &Tim
 struct Series {
     in_flight: metrics::Gauge,
     duration: metrics::Histogram,
-    /// Its successful calls.
+    /// The counter of successful calls.
     ok: metrics::Counter,
 }
 
 impl Series {
-    /// They are looked up only once, because a lookup costs as much as reading an account.
+    /// The cached metric handles of a method. A registry lookup costs as much as reading an
+    /// account.
     fn of(method: &Method) -> &'static Series {
         static ALL: [OnceLock<Series>; methods::ALL.len()] = [const { OnceLock::new() }; _];
         ALL[method.number].get_or_init(|| Series {
@@ -128,10 +129,10 @@ fn requests(method: &Method, code: Code) -> metrics::Counter {
     metrics::counter!(RPC_REQUESTS_TOTAL, "method" => method.name, "code" => code_name(code))
 }
 
-/// Calls of one method that began together. Each is counted while it runs and when it ends, even if
-/// its caller leaves before the end. They share one timeline, so a call whose trace is exported
-/// must be observed alone.
-pub struct Observed<'a> {
+/// Observes calls of one method that began together. Each is counted while it runs and when it
+/// ends, even if it is cancelled. They share one timeline, so a call whose trace is exported must
+/// be observed alone.
+pub struct CallObserver<'a> {
     calls: &'a Calls,
     method: &'static Method,
     series: &'static Series,
@@ -141,17 +142,22 @@ pub struct Observed<'a> {
     open: Vec<Option<TraceContext>>,
 }
 
-impl<'a> Observed<'a> {
+impl<'a> CallObserver<'a> {
     /// Begins to observe one call for each trace.
-    pub fn begin(calls: &'a Calls, method: &'static Method, traces: Vec<TraceContext>, way: Way) -> Self {
-        let (stage, started) = match way {
-            Way::Confirmed(since) => (Stage::Confirm, since),
-            Way::Alone | Way::Batched => (Stage::Prepare, Instant::now()),
+    pub fn begin(
+        calls: &'a Calls,
+        method: &'static Method,
+        traces: Vec<TraceContext>,
+        arrival: Arrival,
+    ) -> Self {
+        let (stage, started) = match arrival {
+            Arrival::Confirmed(since) => (Stage::Confirm, since),
+            Arrival::Alone | Arrival::Batched => (Stage::Prepare, Instant::now()),
         };
         let series = Series::of(method);
         series.in_flight.increment(traces.len() as f64);
         let is_exported = traces.iter().any(|trace| trace.span.is_some());
-        Observed {
+        CallObserver {
             calls,
             method,
             series,
@@ -161,10 +167,10 @@ impl<'a> Observed<'a> {
         }
     }
 
-    /// Observes one of the calls by itself from now on, and returns its trace too.
+    /// Moves one call into an observer of its own. Also returns the call's trace.
     pub fn split_off(&mut self, at: usize) -> (Self, TraceContext) {
         let trace = self.open[at].take().expect("a call ends only once");
-        let alone = Observed {
+        let alone = CallObserver {
             timeline: self.timeline.fork(),
             open: vec![Some(trace.clone())],
             ..*self
@@ -174,15 +180,16 @@ impl<'a> Observed<'a> {
 
     /// The span, the timeline and the trace for the work of these calls. Messages to other nodes
     /// and log lines get `trace`.
-    pub fn scope(&self, trace: &TraceContext) -> Scope {
-        Scope {
+    pub fn scope(&self, trace: &TraceContext) -> CallScope {
+        CallScope {
             span: span(self.method, trace),
             timeline: self.timeline.clone(),
             trace_parent: trace.to_header(),
         }
     }
 
-    /// Counts the end of a call. The answer to a stale read gets its age.
+    /// Records the end of the call at index `at`. Adds the staleness header to the response of a
+    /// stale read.
     pub fn end<T>(&mut self, at: usize, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         let trace = self.open[at].take().expect("a call ends only once");
         let mut answer = result.map(Response::new).map_err(Status::from);
@@ -209,7 +216,8 @@ impl<'a> Observed<'a> {
         if method.is_quick() {
             self.calls.load.ended(method, code, took);
         }
-        // A node whose reads all time out is not idle. Refusals say nothing about waiting.
+        // Timeouts count too, or a node whose reads all time out would seem idle. Refusals say
+        // nothing about latency.
         let has_read = matches!(
             code,
             Code::Ok | Code::NotFound | Code::DeadlineExceeded | Code::Cancelled
@@ -228,7 +236,7 @@ impl<'a> Observed<'a> {
     }
 }
 
-impl Drop for Observed<'_> {
+impl Drop for CallObserver<'_> {
     fn drop(&mut self) {
         for trace in self.open.iter().flatten() {
             self.count(trace, Code::Cancelled);
@@ -236,15 +244,15 @@ impl Drop for Observed<'_> {
     }
 }
 
-/// What code deep inside a call knows about it.
-pub struct Scope {
+/// The task-local context of a call: its log span, timeline and trace.
+pub struct CallScope {
     span: tracing::Span,
     timeline: Timeline,
     trace_parent: String,
 }
 
-impl Scope {
-    /// Runs the work of the calls.
+impl CallScope {
+    /// Runs `work` in this context.
     pub fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         let work = self.timeline.follow(work).instrument(self.span);
         holdfast_consensus::traced(self.trace_parent, work)
@@ -266,21 +274,22 @@ const LEADER: &str = "holdfast-leader";
 /// The response metadata with the maximum age of a stale read, milliseconds.
 pub const STALENESS: &str = "holdfast-staleness-ms";
 
-/// Runs a call that has come alone, counts it, and gives its answer the usual metadata.
+/// Runs an unbatched call, records its metrics, and adds the usual metadata to its response.
 pub async fn observe<T>(
     calls: &Calls,
     method: &'static Method,
     trace: &TraceContext,
     call: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Response<T>, Status> {
-    let mut observed = Observed::begin(calls, method, vec![trace.clone()], Way::Alone);
+    let mut observed = CallObserver::begin(calls, method, vec![trace.clone()], Arrival::Alone);
     let result = observed.scope(trace).run(call).await;
     let mut answer = observed.end(0, result);
     add_metadata(calls, method, trace, &mut answer);
     answer
 }
 
-/// Tells the caller of the cluster and its leader, and of the trace if it does not know that yet.
+/// Adds the cluster ID and the leader's address to a response, and the trace ID if this node
+/// created it.
 pub fn add_metadata<T>(
     calls: &Calls,
     method: &Method,
@@ -289,7 +298,7 @@ pub fn add_metadata<T>(
 ) {
     let metadata = metadata_of(answer);
     calls.cluster.add_to(metadata);
-    if let Some(Ok(mut value)) = trace.news().map(MetadataValue::try_from) {
+    if let Some(Ok(mut value)) = trace.traceparent_for_caller().map(MetadataValue::try_from) {
         // Each value occurs only once. `sensitive` keeps it out of the tables with which HTTP/2
         // compresses headers, where it would displace values that repeat.
         value.set_sensitive(true);

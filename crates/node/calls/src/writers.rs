@@ -1,7 +1,7 @@
-//! Counts the writes of each caller, so that an operator finds a job that has run away.
+//! Counts the writes of each caller, so that an operator can find a runaway job.
 //!
-//! Only the leader sees each item of a batch or an import, so it counts. These are no metrics,
-//! because a caller without a certificate chooses its name, and so there may be any number of them.
+//! The leader counts, because only it sees each item of a batch or an import. The counts are not
+//! Prometheus metrics: unauthenticated callers choose their names, so the cardinality is unbounded.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,13 +24,13 @@ const ACTORS_MAX: usize = 3;
 pub struct Writers(Mutex<(BTreeMap<String, Counts>, Millis)>);
 
 struct Counts {
-    /// The successful and the other writes of each recent second, newest first.
+    /// The successful and the failed writes of each recent second, newest first.
     seconds: VecDeque<(usize, usize)>,
     writes: u64,
     first: Millis,
     last: Millis,
     last_success: Option<Millis>,
-    /// Newest first.
+    /// The caller's most recent actors, newest first.
     actors: VecDeque<String>,
 }
 
@@ -75,7 +75,8 @@ impl Writers {
         }
     }
 
-    /// To be called once a second, when the counters of the load are copied.
+    /// Starts the next second, and forgets idle callers. To be called with each snapshot of the
+    /// load.
     pub fn next_second(&self, now: Millis) {
         let (callers, began) = &mut *self.0.lock();
         *began = now;

@@ -702,7 +702,7 @@ impl Config {
 
     /// Changes the node ID after a rebuild, and keeps the ports.
     pub fn renumber(&mut self, id: NodeId) {
-        // The default ports depend on the configured id.
+        // The default ports depend on the configured ID.
         self.listen = ListenSection {
             client: Some(self.listen_client()),
             admin: Some(self.listen_admin()),
@@ -779,7 +779,7 @@ impl Config {
     }
 
     fn loopback(&self, base: u16) -> SocketAddr {
-        // Validation refuses a default port for ids above 99, so no two nodes have the same
+        // Validation refuses a default port for IDs above 99, so no two nodes have the same
         // default.
         SocketAddr::new(
             IpAddr::V4(Ipv4Addr::LOCALHOST),

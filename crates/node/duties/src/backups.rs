@@ -58,6 +58,7 @@ pub struct Backups {
 }
 
 impl Backups {
+    /// Creates the state of a node that has not archived or backed up anything yet.
     pub fn new(streams: &Arc<Streams>) -> Self {
         Backups {
             node: streams.node.clone(),

@@ -1,7 +1,7 @@
-//! Reads certificates at the start and while the node runs, and warns about them.
+//! Loads certificates at the start, reloads them while the node runs, and warns about them.
 //!
-//! The files are read every few seconds, because no signal tells whether a file on a network or
-//! container file system has changed. `transport` has the certificates themselves.
+//! The files are polled, because network and container file systems do not reliably notify of
+//! changes. `transport` holds the certificates themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use holdfast_node_config::Config;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_node_transport::start_error::StartError;
-use holdfast_node_transport::{Reread, SpanExporter, Tls, TransportError};
+use holdfast_node_transport::{Reload, SpanExporter, Tls, TransportError};
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 
 /// How often the files are read.
-const READ: Duration = Duration::from_secs(5);
-/// How often the connections with other nodes learn which certificates are revoked.
-const FOLLOW: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How often revocations are passed on to the connections with other nodes.
+const REVOCATION_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of clients that an alarm names.
 const CLIENTS_NAMED_MAX: usize = 5;
 
@@ -32,7 +32,7 @@ const CLIENTS_NAMED_MAX: usize = 5;
 ///
 /// # Errors
 /// If a certificate is missing or cannot be used, or if others will reject it: it has expired,
-/// lacks a required name or usage, or is from another authority.
+/// lacks a required name or usage, or is from another CA.
 pub fn check_certificates(config: &Config) -> Result<(), StartError> {
     SpanExporter::check(config)?;
     let all = |tls: Tls| [tls.objections(), tls.unusable_issuer_files()].concat();
@@ -65,8 +65,8 @@ fn expiring(tls: &Tls, now: Millis) -> Vec<String> {
     warnings.chain(tls.clients_locked_out()).collect()
 }
 
-/// Reads the configured certificates. An objection to one does not stop the start: others may
-/// accept the certificate, for example if this node's clock is wrong.
+/// Loads the configured certificates. A certificate that looks invalid is logged but does not stop
+/// the start: others may accept it, for example if this node's clock is wrong.
 pub fn load(config: &Config) -> Result<Option<Tls>, TransportError> {
     let tls = Tls::load(config)?;
     tls.iter().for_each(log_objections);
@@ -103,7 +103,7 @@ fn reconnect(shard: &Shard, tls: &Tls) {
 
 async fn follow_revocations(shard: &Shard, tls: &Tls) {
     let mut revision = 0;
-    // An error has stopped the node.
+    // A read error has already stopped the node, and ends this loop.
     while let Ok(rules) = rules::enforced(shard) {
         if let Some(rules) = rules.filter(|rules| rules.value.revision != revision) {
             revision = rules.value.revision;
@@ -111,34 +111,35 @@ async fn follow_revocations(shard: &Shard, tls: &Tls) {
                 reconnect(shard, tls);
             }
         }
-        tokio::time::sleep(FOLLOW).await;
+        tokio::time::sleep(REVOCATION_INTERVAL).await;
     }
 }
 
-/// Reads the files again and again, and uses new certificates for new connections.
+/// Polls the certificate files, and uses new certificates for new connections.
 async fn follow_files(shard: &Shard, tls: &Tls) {
     loop {
         let asked = tokio::select! {
             biased;
             () = shard.node.lifecycle.reached(Phase::Stopping) => return,
             () = shard.node.read_certificates.notified() => true,
-            () = tokio::time::sleep(READ) => false,
+            () = tokio::time::sleep(POLL_INTERVAL) => false,
         };
         match tls.read_again(asked).await {
-            Reread::Taken => {
+            Reload::Taken => {
                 reconnect(shard, tls);
                 tracing::info!("new connections use the certificates that were just read");
                 log_objections(tls);
             }
-            Reread::Unchanged if asked => tracing::info!("the certificate files have not changed"),
-            // The alarm is logged only when it begins, and then every hour.
-            Reread::Refused(why) if asked => {
+            Reload::Unchanged if asked => tracing::info!("the certificate files have not changed"),
+            // Logged here too, because the alarm is logged only when it begins, and then every
+            // hour.
+            Reload::Refused(why) if asked => {
                 tracing::error!(
                     why,
                     "the certificate files cannot be used; the earlier certificates stay in use"
                 );
             }
-            Reread::Unchanged | Reread::Changing | Reread::Refused(_) => {}
+            Reload::Unchanged | Reload::Changing | Reload::Refused(_) => {}
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Makes the changes of accounts whose time has come: purges, the ends of restrictions and of the
-//! time to undo a merge, and the steps that remove items.
+//! Executes scheduled account changes once they are due: purges, the ends of restrictions and of
+//! merge undo periods, and item cleanup.
 
 mod pace;
 mod sessions;
@@ -35,33 +35,35 @@ use super::{PROPOSAL_TIMEOUT, tidying};
 
 /// Number of due changes in one log entry.
 const TOGETHER: usize = 32;
-/// Number of due changes that a thread reads at a time. Handing each over would cost more than its
-/// rows in memory do.
+/// How many due changes a bulk thread reads at a time. Dispatching each one would cost more than
+/// reading its cached rows.
 const READ_TOGETHER: usize = 4;
-/// The most items that the passes in one log entry remove, roughly. Other writes wait for it.
+/// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
 const ITEMS_MAX: usize = 128;
-/// The most log entries that an urgent step has in progress.
+/// The most log entries that an urgent step has in flight.
 const ENTRIES_MAX: usize = 64;
-/// How long unfinished passes go on before the deadlines are read again.
-const TURN: Duration = Duration::from_secs(1);
-/// The pause after changes that were put off.
+/// How long unfinished cleanups continue before the deadlines are read again.
+const TIME_SLICE: Duration = Duration::from_secs(1);
+/// The pause before deferred changes are retried.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Makes all due changes. Each round visits all buckets, so new deadlines in the first buckets do
-/// not delay the last ones. A pass over many items takes turns with the other changes.
+/// Executes all due changes. Each round covers all buckets, so new deadlines in the first buckets
+/// do not starve the last ones. A cleanup of many items alternates with the other changes.
 pub async fn make_due(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
     let mut pace = Pace::new(calls.writer.items_written());
     while round(calls, duty, &mut pace).await? {}
     Ok(())
 }
 
-/// Returns whether some passes are unfinished, or some changes were put off.
+/// Executes the due changes of all buckets once. Returns whether cleanups are unfinished or changes
+/// were deferred.
 async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Failure> {
     let shard = &calls.shard;
     let (mut next, mut unfinished) = (Some(0), false);
     while let Some(first) = next {
         let due = duty.read(move |input| {
-            // A pass also finishes purges and merges, so it does not wait for a confirmed time.
+            // Cleanup also finishes purges and merges, so it does not wait for a clock jump to be
+            // confirmed.
             let is_held =
                 |row: &DueRow| row.action.value != DueAction::TidyItems && row.key.deadline > input.sure_time;
             dues_until(&*input.view, input.state.stamp.millis(), Bucket(first))
@@ -70,10 +72,10 @@ async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Fail
                 .collect()
         });
         let due: Vec<DueRow> = due.await?;
-        // A bucket whose changes keep failing must not hold up the round.
+        // A bucket whose changes keep failing must not block the round.
         let cut = due.get(DUE_MAX - 1);
         next = cut.and_then(|last| Some(last.bucket.0.max(first.checked_add(1)?)));
-        match sweep(calls, duty, pace, due).await {
+        match execute_due(calls, duty, pace, due).await {
             Ok(has_more) => unfinished |= has_more,
             // If a failure ended the round, the last buckets might never be reached.
             Err(failure) => {
@@ -87,12 +89,12 @@ async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Fail
     Ok(unfinished)
 }
 
-fn is_pass(row: &DueRow) -> bool {
+fn is_cleanup(row: &DueRow) -> bool {
     matches!(row.action.value, DueAction::TidyItems | DueAction::ExpireItems)
 }
 
 /// How many items a request removes, and whether more steps follow it.
-fn extent(request: &Request) -> (usize, bool) {
+fn items_and_has_more(request: &Request) -> (usize, bool) {
     match &request.operation {
         Operation::Tidy(step) => (step.places.len(), step.through.is_some()),
         Operation::Expire(step) => (step.entries.len(), step.has_more),
@@ -100,20 +102,25 @@ fn extent(request: &Request) -> (usize, bool) {
     }
 }
 
-/// Returns whether some passes are unfinished.
-async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>) -> Result<bool, Failure> {
+/// Executes these due changes for up to [`TIME_SLICE`]. Returns whether cleanups are unfinished.
+async fn execute_due(
+    calls: &Calls,
+    duty: &Duty,
+    pace: &mut Pace,
+    mut due: Vec<DueRow>,
+) -> Result<bool, Failure> {
     let began = Instant::now();
-    // Only passes can be urgent, so they must not be mixed with the other changes.
-    due.sort_by_key(is_pass);
-    while !due.is_empty() && began.elapsed() < TURN {
+    // Only cleanups can be urgent, so they must not be mixed with the other changes.
+    due.sort_by_key(is_cleanup);
+    while !due.is_empty() && began.elapsed() < TIME_SLICE {
         let (mut rest, mut unfinished) = (&due[..], Vec::new());
         while let Some(first) = rest.first() {
             let urgent = pace
                 .begin(calls.writer.items_written())
-                .filter(|_| is_pass(first));
+                .filter(|_| is_cleanup(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
-            // The realm's items share one deadline, which may therefore need many steps.
+            // Realm-owned items share one deadline row, which may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished
                 .extend(budget::urgent_if(urgent.is_some(), step(calls, duty, pace, rows, steps)).await?);
@@ -128,11 +135,11 @@ async fn sweep(calls: &Calls, duty: &Duty, pace: &mut Pace, mut due: Vec<DueRow>
 struct Entry {
     rows: Vec<DueRow>,
     requests: Vec<Request>,
-    /// How many items its passes remove.
+    /// How many items its cleanups remove.
     items: usize,
 }
 
-/// Returns the rows of the passes that have more steps.
+/// Executes one step for each row. Returns the rows of the cleanups that need more steps.
 async fn step(
     calls: &Calls,
     duty: &Duty,
@@ -141,16 +148,17 @@ async fn step(
     steps: usize,
 ) -> Result<Vec<DueRow>, Failure> {
     let entries = entries(calls, duty, rows, steps).await?;
-    let passes = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
+    let cleanups = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
     let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
-    let carried_out = stream::iter(entries).map(|entry| carry_out(calls, duty, entry));
-    let unfinished = carried_out.buffered(at_once).try_concat().await?;
-    pace.end(passes, items);
+    let executed = stream::iter(entries).map(|entry| execute(calls, duty, entry));
+    let unfinished = executed.buffered(at_once).try_concat().await?;
+    pace.end(cleanups, items);
     Ok(unfinished)
 }
 
-/// Reads what the changes need. Removes the deadlines for which nothing is left to do.
+/// Builds the requests for these rows, grouped into log entries. Deletes the deadlines for which
+/// nothing is left to do.
 async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> Result<Vec<Entry>, Failure> {
     let turn = duty.turn().await;
     let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
@@ -170,7 +178,7 @@ async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> R
         for request in requests {
             let has_room = |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < TOGETHER;
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
-            entry.items += extent(&request).0;
+            entry.items += items_and_has_more(&request).0;
             entry.rows.push(row.clone());
             entry.requests.push(request);
             entries.push(entry);
@@ -183,10 +191,13 @@ async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> R
     Ok(entries)
 }
 
-/// Returns the rows of the passes that have more steps.
-async fn carry_out(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>, Failure> {
+/// Executes one entry. Returns the rows of the cleanups that need more steps.
+async fn execute(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>, Failure> {
     let Entry { rows, requests, .. } = entry;
-    let has_more: Vec<bool> = requests.iter().map(|request| extent(request).1).collect();
+    let has_more: Vec<bool> = requests
+        .iter()
+        .map(|request| items_and_has_more(request).1)
+        .collect();
     let _turn = duty.turn().await;
     let call = Call::of_the_cluster(PROPOSAL_TIMEOUT);
     let answers = write::run_all(&calls.writer, requests, call.deadline, None, ready(())).await?;
@@ -201,7 +212,7 @@ async fn carry_out(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRo
     Ok(unfinished)
 }
 
-/// Counts and reports what became of a due change. Fails if the sweep cannot go on.
+/// Counts and reports the result of a due change. Fails if the round cannot continue.
 fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -> Result<(), Failure> {
     let action = row.action.value;
     match answer {
@@ -211,7 +222,8 @@ fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -
             audit::purged_in_time(calls, call, row.realm, &row.key.subject);
         }
         Ok(_) => {}
-        // The move ends soon. A realm whose purge has just begun loses its deadlines later.
+        // Both are transient: a merge's move of items ends soon, and a realm's purge deletes its
+        // deadlines.
         Err(failure) if matches!(failure.reason(), Reason::ItemsMoving | Reason::RealmDeleted) => {}
         // The next leader makes the change, or this node does later.
         Err(failure) if is_temporary(&failure) => {

@@ -1,4 +1,4 @@
-//! Deletes the records of requests whose ids are older than the request window.
+//! Deletes the records of requests whose IDs are older than the request window.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub async fn expire(duty: &Duty) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether these buckets have the record of a request whose id was created before `before`. Without
+/// Whether these buckets have the record of a request whose ID was created before `before`. Without
 /// such a record, the leader proposes no deletion. A deletion would also make replicas refuse all
 /// requests of that age, which is necessary only if records were deleted.
 fn any_request_before(
@@ -56,7 +56,7 @@ fn any_request_before(
     Ok(false)
 }
 
-/// Requests whose ids were created before this time are outside every realm's request window, so
+/// Requests whose IDs were created before this time are outside every realm's request window, so
 /// their records can be deleted. Records are kept a little longer than promised, so that a retry at
 /// the very end of the window still finds its record. `None`: there is no realm yet, or the log
 /// clock has not passed the first request window.

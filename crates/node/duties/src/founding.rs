@@ -13,8 +13,8 @@ use holdfast_wire::status::Reason;
 
 use super::{PROPOSAL_TIMEOUT, privacy};
 
-/// Creates the realm if there is none. A duty of the leader.
-pub async fn found_realm(writer: &Writer) -> Result<(), Failure> {
+/// Creates the default realm if it does not exist. The leader calls this periodically.
+pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
     if realms::is_founded(&writer.shard, &*writer.shard.group.view())? {
         return Ok(());
     }
@@ -37,9 +37,9 @@ pub async fn found_realm(writer: &Writer) -> Result<(), Failure> {
         let deadline = Deadline::after(PROPOSAL_TIMEOUT);
         let oldest_normalizer = match feature_level::finalize(writer, deadline).await {
             Ok(_) => NORMALIZER_VERSION,
-            // A founder runs release 0.1.0, or has not been started yet.
+            // An initial member runs release 0.1.0, or has not been started yet.
             Err(failure) if failure.reason() == Reason::UpgradeUnfinished => 1,
-            // This duty, or that of the next leader, tries again.
+            // This task retries, here or on the next leader.
             Err(failure) => return Err(failure),
         };
         has_level = oldest_normalizer == NORMALIZER_VERSION;
@@ -48,8 +48,9 @@ pub async fn found_realm(writer: &Writer) -> Result<(), Failure> {
     match founding {
         Ok(mut mutation) => {
             if has_level {
-                // So that no secret is ever stored unsealed. If the root key cannot be used, the
-                // alarm says why, and this duty tries again.
+                // The first keys are stored with the realm, so that no secret is ever stored
+                // unencrypted. If the root key cannot be used, the alarm says why, and this task
+                // retries.
                 mutation.extend(privacy::keys::first(&writer.shard).await?);
             }
             let founded = writer.change("the realm", Basis::Applied, |view| {

@@ -1,6 +1,6 @@
-//! Builds the search indexes of realms in the background, and deletes the rows of those that were
-//! dropped. The leader visits all accounts in small steps (see [`mod@sweep`]), between which
-//! other writes go on. Another leader continues where this one has stopped.
+//! Builds the search indexes of realms in the background, and deletes the rows of dropped indexes.
+//! The leader scans all accounts in small steps (see [`mod@sweep`]), between which other writes
+//! continue. A new leader resumes where the previous one stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,10 +17,10 @@ use super::{all_realms, ratio_before};
 
 /// Number of steps in progress, if the budget allows it.
 const STEPS: usize = 8;
-/// Number of disk reads that each of them has in flight. Requests use the same readers.
+/// How many disk reads each step has in flight. Requests use the same reader threads.
 const READS: usize = 4;
 
-/// Carries out the sweeps that are due.
+/// Builds or drops the indexes of all realms that need it.
 pub async fn sweep(duty: &Duty) -> Result<(), Failure> {
     for realm in all_realms(&duty.shard)? {
         if realm.value.config.search.sweeping && realm.value.deletion.is_none() {
@@ -30,18 +30,19 @@ pub async fn sweep(duty: &Duty) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends early if the realm has changed. The end of a round guards it, so no account is left out.
+/// Scans one realm, and ends early if its rules change. The last write of a round is guarded by the
+/// realm's row, so no account is left out.
 async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
     let term = proposal::leading(&duty.shard)?;
     while let Some(round) = duty.read(move |input| sweep::round(&*input.view, number)).await? {
         let (realm, done) = (Arc::new(round.realm), Arc::new(AtomicUsize::new(0)));
-        let visits = stream::iter(round.portions).enumerate().map(|(place, portion)| {
+        let steps = stream::iter(round.portions).enumerate().map(|(place, portion)| {
             let done = done.clone();
             let is_first = move || done.load(Ordering::Relaxed) == place;
-            visit(duty, realm.clone(), portion.into(), is_first)
+            index_accounts(duty, realm.clone(), portion.into(), is_first)
         });
-        let mut visits = visits.buffered(STEPS);
-        while visits.try_next().await?.is_some() {
+        let mut steps = steps.buffered(STEPS);
+        while steps.try_next().await?.is_some() {
             done.fetch_add(1, Ordering::Relaxed);
         }
         if !duty.take(ScanStep::write(round.end), term).await? {
@@ -51,9 +52,9 @@ async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives these accounts their index rows. Only the first portion that is not done reports its
-/// position, so that the progress does not jump back.
-async fn visit(
+/// Writes the index rows of these accounts. Only the first unfinished portion reports its position,
+/// so that the progress does not jump back.
+async fn index_accounts(
     duty: &Duty,
     realm: Arc<Versioned<Realm>>,
     accounts: Arc<[AccountId]>,
@@ -61,13 +62,13 @@ async fn visit(
 ) -> Result<(), Failure> {
     let (shard, search) = (&duty.shard, &realm.value.config.search);
     if search.ready != search.fields {
-        shard.node.room_to_grow()?;
+        shard.node.require_disk_space()?;
     }
     let (number, all, turn) = (realm.value.number, accounts.clone(), duty.turn().await);
     let on_disk = duty
         .read(move |input| sweep::lists_on_disk(&*input.view, number, &all))
         .await?;
-    // The steps then find these rows in memory.
+    // Prefetched, so that the steps find these rows in memory.
     for rows in on_disk.chunks(READS) {
         let fetched = shard.group.view().fetch(rows).await;
         fetched.map_err(|error| shard.stop_on_unreadable_row(&error))?;

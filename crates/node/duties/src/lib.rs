@@ -1,17 +1,16 @@
-//! What a node does by itself. `holdfast-node-background` says how often, and the `runner` runs
-//! it.
+//! The background tasks of a node, called *duties* in code and metrics. `holdfast-node-background`
+//! schedules them, and `runner` runs them.
 //!
-//! The leader creates the default realm (`founding`), moves the `log_clock`, makes changes that are
-//! `due`, deletes old records (`expiry`, `retention`), removes and moves items (`tidying`), builds
-//! search indexes (`indexing`), purges `realms`, and completes `upgrades`. These duties change data
-//! only through the log, and only in the term in which this node leads. So a deposed node that
-//! still believes that it leads does no harm.
+//! The leader creates the default realm (`founding`), advances the `log_clock`, executes scheduled
+//! changes (`due`), deletes old records (`expiry`, `retention`), removes and moves items
+//! (`tidying`), builds search indexes (`indexing`), purges `realms`, and migrates old data
+//! (`upgrades`). These tasks change data only through the log, and only in the term in which this
+//! node leads. So a deposed node that still believes that it leads does no harm.
 //!
-//! Every node looks for damaged rows (`scrubbing`), reads its `certificates` again, and takes part
-//! in `backups`, also when it is `stopping`. The duties in `privacy` finish erasures and keep
-//! secrets sealed.
+//! Every node looks for damaged rows (`scrubbing`), reloads its `certificates`, and takes part in
+//! `backups`, also when it is `stopping`. The tasks in `privacy` complete erasures and keep secrets
+//! encrypted.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod backups;
 pub mod certificates;
@@ -42,12 +41,12 @@ use holdfast_node_write::proposal;
 use holdfast_storage::schema;
 use holdfast_types::{AccountId, Realm};
 
-/// How long one proposal of a duty may take.
+/// The timeout of a background task's proposal.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The log clock advances at least this often.
 pub const TICK: Duration = Duration::from_secs(1);
 
-/// Proposes a log entry of its own.
+/// Proposes a separate log entry, bypassing the sequencer.
 async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {
     let (term, deadline) = (proposal::leading(shard)?, Deadline::after(PROPOSAL_TIMEOUT));
     let proposed = proposal::propose_entry(shard, body, term, deadline).await;
@@ -62,7 +61,7 @@ fn all_realms(shard: &Shard) -> Result<Vec<Versioned<Realm>>, Failure> {
     shard.look(|view| schema::realm::all(view).collect())
 }
 
-/// The part of a realm's accounts that comes before this one. Their slots are evenly distributed.
+/// The fraction of a realm's accounts that sort before this one, estimated from its slot.
 fn ratio_before(realm: &Realm, account: &AccountId) -> f64 {
     f64::from(schema::account::slot(realm, account).0) / 65_536.0
 }

@@ -1,4 +1,4 @@
-//! Moves the log clock: with the steady time, past a leap that no node has witnessed, and back.
+//! Advances the log clock with the steady time, and handles jumps (*leaps*) of the wall clocks.
 //!
 //! | the wall clocks are | the leader |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | ahead, after a start of all nodes | follows at once, and records the leap as unconfirmed |
 //! | ahead, after a leap that it saw | does the same after [`LEAP_IGNORED`], because a paused machine's monotonic clock stops |
 //! | behind, within an unconfirmed leap | sets the log clock back |
-//! | further behind | goes on in steady time, and holds back what they have not reached |
+//! | further behind | continues in steady time, and defers what the wall clocks have not reached |
 //!
 //! An operator can confirm the wall clocks in each case.
 
@@ -31,13 +31,14 @@ use holdfast_wire::v1;
 
 use super::{PROPOSAL_TIMEOUT, TICK, propose};
 
-/// While changes wait, the log clock may be behind by this much before it gets an entry of its own.
+/// While writes are queued, the log clock may lag by this much before a tick is proposed.
 const TICK_WHILE_BUSY: Duration = Duration::from_secs(10);
-/// Only an operator confirms a longer outage than this, milliseconds.
+/// The longest outage that is confirmed automatically, in milliseconds. A longer one needs an
+/// operator.
 const OUTAGE_MS_MAX: u64 = 86_400_000;
 
-/// What the leader knows about the time at one moment.
-struct Situation<'s> {
+/// The leader's current view of the clocks.
+struct ClockState<'s> {
     shard: &'s Shard,
     log: Stamp,
     steady: Reading,
@@ -46,24 +47,26 @@ struct Situation<'s> {
 
 /// What a confirmation has changed.
 pub struct Confirmed {
+    /// The forward jump that was confirmed, in milliseconds.
     pub leap_ms: u64,
+    /// How far the log clock was set back, in milliseconds.
     pub set_back_ms: u64,
 }
 
-/// Keeps the log clock up to date. A duty of the leader.
+/// Keeps the log clock up to date. The leader calls this periodically.
 pub async fn keep(writer: &Writer) -> Result<(), Failure> {
     let shard = &*writer.shard;
     if shard.time().is_after_outage() {
-        // The founding of a restored cluster may have become known since the last comparison.
+        // The bootstrap time of a restored cluster may have become known since the last comparison.
         shard.advance_time();
     }
-    let now = Situation::of(shard)?;
+    let now = ClockState::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
     let (apart, _) = shard.node.steady_time.apart_since(now.log);
     let has_lasted = steady.leap_ms() > 0 && apart >= LEAP_IGNORED && now.wall() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.leap(!steady.is_witnessed).await
-    } else if now.can_return() && shard.has(Feature::ClockCorrection) {
+    } else if now.can_set_back() && shard.has(Feature::ClockCorrection) {
         now.set_back(Millis(u64::MAX), false).await
     } else if (1..=now.log.millis().0).contains(&recorded.confirm_time_ms) && steady.apart_ms == 0 {
         now.confirm().await
@@ -74,9 +77,10 @@ pub async fn keep(writer: &Writer) -> Result<(), Failure> {
 
 /// Advances the log clock if no write has done so.
 ///
-/// A tick makes the entry fail that the sequencer is building. On a starved machine, where that
-/// takes seconds, ticks would keep all large entries from taking effect. So they give way.
-async fn tick(writer: &Writer, now: &Situation<'_>) -> Result<(), Failure> {
+/// A tick invalidates the entry that the sequencer is building. On a starved machine, where
+/// building takes seconds, ticks would keep all large entries from taking effect. So ticks are
+/// rarer while writes are queued.
+async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
     let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
     if Duration::from_millis(behind) >= if is_busy { TICK_WHILE_BUSY } else { TICK } {
@@ -85,14 +89,15 @@ async fn tick(writer: &Writer, now: &Situation<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes the wall clocks the cluster's time, on an operator's word. This node must lead.
+/// Adopts the wall clocks as the cluster's time, because an operator has confirmed them. This node
+/// must lead.
 pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, Failure> {
     let shard = &*writer.shard;
-    let mut now = Situation::of(shard)?;
+    let mut now = ClockState::of(shard)?;
     let set_back_ms = now.steady.lead_ms();
     if set_back_ms > 0 {
         feature_level::ensure(writer, Feature::ClockCorrection, deadline).await?;
-        // Requests that were born before this may have lost their records.
+        // Request IDs created before this time may have lost their records.
         let floor = now.wall().plus(CLOCK_SKEW_MS_MAX);
         now.set_back(floor, true).await?;
         return Ok(Confirmed {
@@ -102,7 +107,7 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, F
     }
     if now.steady.leap_ms() > 0 {
         now.leap(false).await?;
-        now = Situation::of(shard)?;
+        now = ClockState::of(shard)?;
     }
     let leap_ms = now.record.value.unconfirmed_ms;
     if leap_ms > 0 {
@@ -111,11 +116,11 @@ pub async fn confirm(writer: &Writer, deadline: Deadline) -> Result<Confirmed, F
     Ok(Confirmed { leap_ms, set_back_ms })
 }
 
-impl<'s> Situation<'s> {
+impl<'s> ClockState<'s> {
     fn of(shard: &'s Shard) -> Result<Self, Failure> {
         let view = shard.group.view();
         let log = shard.state_in(&*view)?.stamp;
-        Ok(Situation {
+        Ok(ClockState {
             shard,
             log,
             steady: shard.time_after(log),
@@ -129,7 +134,7 @@ impl<'s> Situation<'s> {
     }
 
     /// Whether the wall clocks have come back from an unconfirmed leap.
-    fn can_return(&self) -> bool {
+    fn can_set_back(&self) -> bool {
         let unconfirmed_ms = self.record.value.unconfirmed_ms;
         unconfirmed_ms > 0
             && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.lead_ms())
@@ -138,7 +143,8 @@ impl<'s> Situation<'s> {
             && !planted!("clock-never-returns")
     }
 
-    /// Follows the wall clocks forward. A leap that `may_be_outage` may confirm itself.
+    /// Advances the log clock to the wall clocks, and records the jump as unconfirmed. If it
+    /// `may_be_outage`, it may be confirmed automatically later.
     async fn leap(mut self, may_be_outage: bool) -> Result<(), Failure> {
         reached!("clock.leap-recorded");
         let (wall, leap_ms) = (self.wall(), self.steady.leap_ms());
@@ -160,7 +166,7 @@ impl<'s> Situation<'s> {
         Ok(())
     }
 
-    /// Lets what was held back take effect.
+    /// Confirms the recorded jump, so that deferred purges and deletions proceed.
     async fn confirm(mut self) -> Result<(), Failure> {
         reached!("clock.leap-confirmed");
         let leap_ms = self.record.value.unconfirmed_ms;
@@ -171,7 +177,7 @@ impl<'s> Situation<'s> {
         Ok(())
     }
 
-    /// Sets the log clock back to the wall clocks, and the floor of request ids to `floor`.
+    /// Sets the log clock back to the wall clocks, and the floor of request IDs to `floor`.
     async fn set_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
         reached!("clock.set-back");
         let (era, wall, by_ms) = (self.log.era(), self.wall(), self.steady.lead_ms());
@@ -183,7 +189,7 @@ impl<'s> Situation<'s> {
         let mut record = self.record.clone();
         let from = match record.value.unconfirmed_ms {
             0 => self.shard.node.steady_time.apart_since(self.log).1,
-            // A restore may have begun an era since.
+            // A restore may have begun a new era since the jump.
             _ => Stamp(record.value.since_stamp).max(era.at(Stamp(record.value.since_stamp).millis())),
         };
         // The rest of the leap may be an outage, or a smaller error.
@@ -213,7 +219,7 @@ impl<'s> Situation<'s> {
         self.shard.advance_time();
         match outcome {
             ProposalOutcome::Applied { .. } => Ok(()),
-            ProposalOutcome::LookAgain => Err(Failure::new(
+            ProposalOutcome::Conflict => Err(Failure::new(
                 Reason::Contention,
                 "the cluster's time has just changed",
             )),
@@ -221,7 +227,7 @@ impl<'s> Situation<'s> {
     }
 }
 
-/// When an outage of this length confirms itself. 0: only an operator confirms it.
+/// When an outage of this length is confirmed automatically. 0: only an operator can confirm it.
 fn confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
     match outage_ms <= OUTAGE_MS_MAX {
         true => wall.plus(TIME_SERVER_WAIT_MS).0,
@@ -234,7 +240,7 @@ pub fn condition(shard: &Shard) -> Option<Condition> {
     const HELD: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
                         and backups";
     const COMMAND: &str = "run `holdfast cluster confirm-time`";
-    let now = Situation::of(shard).ok().filter(|_| shard.leadership().is_me)?;
+    let now = ClockState::of(shard).ok().filter(|_| shard.leadership().is_me)?;
     let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
     let what = if steady.lead_ms() > 0 {
         let upgrade = match shard.has(Feature::ClockCorrection) {

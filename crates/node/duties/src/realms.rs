@@ -12,7 +12,7 @@ use holdfast_wire::status::Reason;
 use super::all_realms;
 use super::runner::{Duty, ScanStep};
 
-/// Purges the realms that are due. One that fails does not hold up the others.
+/// Purges the realms that are due. One that fails does not block the others.
 pub async fn purge_due(duty: &Duty) -> Result<(), Failure> {
     let now = duty.shard.sure_time(&*duty.shard.group.view())?;
     for realm in all_realms(&duty.shard)? {

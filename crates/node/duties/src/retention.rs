@@ -14,7 +14,7 @@ use super::runner::{Duty, ScanStep};
 
 const DAY_MS: u64 = 86_400_000;
 
-/// The progress of an import is deleted if it has not changed for this long.
+/// The progress row of an import is deleted if it has not changed for this long.
 const IMPORT_REST_MS: u64 = 30 * DAY_MS;
 
 /// Maximum number of imports deleted in one step.
@@ -23,7 +23,7 @@ const IMPORTS_MAX: usize = 200;
 /// Maximum number of rows of the audit log deleted in one step.
 const AUDIT_ROWS_MAX: usize = 500;
 
-/// Deletes the audit records that are too old, or beyond the size of their kind.
+/// Deletes the audit records that are too old, or that exceed the size limit of their kind.
 pub async fn trim_audit_log(duty: &Duty) -> Result<(), Failure> {
     for kind in AuditKind::ALL {
         let (days, mib) = duty.shard.node.config.audit.limits(kind);
@@ -72,10 +72,9 @@ pub async fn trim(duty: &Duty) -> Result<(), Failure> {
     .await
 }
 
-/// The first log index whose changes are kept from now on, by the rules of the realms and by this
-/// node's limit, which allows to delete those before `by_entries`. All realms share one log, so the
-/// most generous rules apply. `None`: there is too little to delete. `view` includes the log up to
-/// `applied`.
+/// The first log index whose changes must be kept, by the realms' rules and this node's limit,
+/// which allows deleting those before `by_entries`. All realms share one log, so the most generous
+/// rules apply. `None`: there is too little to delete. `view` includes the log up to `applied`.
 fn first_kept(
     view: &dyn View,
     applied: u64,

@@ -1,9 +1,10 @@
-//! Runs all duties: owns leadership, threads, pauses, repetition and errors.
+//! Runs all background tasks, and handles leadership, threads, pauses, retries and errors for them.
 //!
-//! A duty is a *round* that is repeated after a pause. A round that visits many rows gives
-//! [`Duty::scan`] one function, from a view and a position to the next [`ScanStep`]. The runner
-//! computes it within the budget for bulk work, proposes it, and makes it again if a guard has
-//! failed. Each step and each error goes into the duty's `report`.
+//! A background task (a [`Duty`]) is a *round* that is repeated after a pause. A round that scans
+//! many rows passes `Duty::scan` one function, which maps a view and a position to the next
+//! `ScanStep`. The runner computes the step within the budget for bulk work, proposes it, and
+//! recomputes it if a guard has failed. Each step and each error is recorded in the task's
+//! `report`.
 
 mod report;
 
@@ -33,16 +34,18 @@ use super::{PROPOSAL_TIMEOUT, TICK};
 /// A scan fails if the guards of one step fail this often.
 const REPEATS_MAX: u32 = 100;
 
-/// The duties of a node.
+/// The background tasks of a node.
 #[derive(Default)]
 pub struct Duties(Mutex<Vec<Arc<Duty>>>);
 
 impl Duties {
-    pub fn add(&self, name: &'static str, place: Place, lane: Lane, writer: &Arc<Writer>) -> Arc<Duty> {
+    /// Registers a background task. `name` appears in metrics and in the status, and `lane`
+    /// throttles its steps.
+    pub fn add(&self, name: &'static str, runs_on: RunsOn, lane: Lane, writer: &Arc<Writer>) -> Arc<Duty> {
         let duty = Arc::new(Duty {
             shard: writer.shard.clone(),
             writer: writer.clone(),
-            place,
+            runs_on,
             lane,
             report: Mutex::new(Report::new(name)),
             has_planted_failure: AtomicBool::new(false),
@@ -51,7 +54,7 @@ impl Duties {
         duty
     }
 
-    /// The duties that this node has now.
+    /// The status of the tasks that currently run on this node.
     pub fn status(&self) -> Vec<v1::DutyStatus> {
         let all = self.0.lock();
         all.iter()
@@ -60,7 +63,7 @@ impl Duties {
             .collect()
     }
 
-    /// Sets the gauges, and returns the alarm about duties that are stuck.
+    /// Sets the gauges, and returns the alarm about stuck tasks.
     pub fn condition(&self) -> Option<Condition> {
         let mut stuck = Vec::new();
         for duty in self.0.lock().iter() {
@@ -78,7 +81,7 @@ impl Duties {
         })
     }
 
-    /// Makes all rounds fail, or ends that.
+    /// For tests: makes all rounds fail, or stops doing so.
     pub fn plant_failure(&self, is_planted: bool) {
         for duty in self.0.lock().iter() {
             duty.has_planted_failure.store(is_planted, Ordering::Relaxed);
@@ -86,45 +89,48 @@ impl Duties {
     }
 }
 
-/// Which nodes have a duty.
+/// Which nodes run a background task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum RunsOn {
     /// The leader, while its clock can be trusted.
     Leader,
-    /// The same, unless a restore has replaced the cluster. Its successor then decides what happens
-    /// to accounts.
+    /// Like `Leader`, unless a restore has fenced the cluster. The restored cluster then decides
+    /// what happens to accounts.
     UnfencedLeader,
+    /// Every node, whether it leads or not.
     EveryNode,
 }
 
-/// One duty on this node.
+/// One background task on this node.
 pub struct Duty {
     pub(crate) shard: Arc<Shard>,
+    /// The write path for the task's changes.
     pub writer: Arc<Writer>,
-    place: Place,
+    runs_on: RunsOn,
     lane: Lane,
     report: Mutex<Report>,
     has_planted_failure: AtomicBool,
 }
 
-/// What a step is computed from.
+/// The consistent snapshot from which a step is computed.
 pub struct Input {
+    /// The replica that the view belongs to.
     pub shard: Arc<Shard>,
     /// The applied rows.
     pub view: Arc<dyn View>,
-    /// The machine's state in that view.
+    /// The state machine's metadata in that view.
     pub(crate) state: State,
-    /// The time that has certainly passed in that view.
+    /// The log clock of that view minus its unconfirmed jumps.
     pub(crate) sure_time: Millis,
 }
 
-/// What a step does. It may do nothing but move the position.
+/// The effects of one step of a scan. A step may have none, and only advance the position.
 #[derive(Default)]
 pub(crate) struct ScanStep {
     pub(crate) mutation: Mutation,
-    /// They are carried out once the mutation has taken effect.
+    /// Requests to execute once the mutation has taken effect.
     pub(crate) requests: Vec<Request>,
-    /// The metric that counts those which succeed.
+    /// The metric that counts the successful requests.
     pub(crate) counter: Option<&'static str>,
     /// How much of the round is done afterwards, from 0 to 1.
     pub(crate) ratio: Option<f64>,
@@ -148,20 +154,20 @@ impl ScanStep {
 
 impl Duty {
     fn is_here(&self) -> bool {
-        self.place == Place::EveryNode || (self.shard.leadership().is_me && !self.is_fenced())
+        self.runs_on == RunsOn::EveryNode || (self.shard.leadership().is_me && !self.is_fenced())
     }
 
     fn is_fenced(&self) -> bool {
-        self.place == Place::UnfencedLeader && self.shard.successor().is_some()
+        self.runs_on == RunsOn::UnfencedLeader && self.shard.successor().is_some()
     }
 
-    /// Repeats a round until the node stops.
+    /// Runs `round` in a loop, with `pause` in between, whenever this node should run the task.
     pub async fn repeat<F>(&self, pause: Duration, round: impl Fn() -> F)
     where
         F: Future<Output = Result<(), Failure>>,
     {
         let mut leadership = self.shard.group.leadership();
-        let is_anywhere = self.place == Place::EveryNode;
+        let is_anywhere = self.runs_on == RunsOn::EveryNode;
         while leadership
             .wait_for(|now| is_anywhere || (now.is_me && now.ready))
             .await
@@ -189,20 +195,20 @@ impl Duty {
         self.report.lock().rounds
     }
 
-    /// Reports the error of a part of a round, so that the other parts can go on.
+    /// Records the error of one part of a round, so that the other parts can continue.
     pub(crate) fn note(&self, part: Result<(), Failure>) {
         if let Err(failure) = part {
             self.report.lock().fail(failure, self.shard.node.clock.now());
         }
     }
 
-    /// Reports a step of a duty that has its own loop.
+    /// Records a step of a task that has its own loop.
     pub(crate) fn stepped(&self, ratio: Option<f64>) {
         self.report.lock().step(ratio);
     }
 
-    /// Pauses a round that is ahead of its plan, or waits for something with an alarm of its own.
-    /// The duty is not stuck during that time.
+    /// Pauses a round that is ahead of schedule, or waits for something that has its own alarm. The
+    /// task does not count as stuck during that time.
     pub(crate) async fn rest(&self, time: Duration) {
         self.report.lock().rest(time);
         tokio::time::sleep(time).await;
@@ -236,8 +242,8 @@ impl Duty {
         read.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }
 
-    /// Takes steps until `next` returns none, and returns the last position. A position counts only
-    /// if its step has taken effect. All steps belong to one term.
+    /// Runs steps until `next` returns `None`, and returns the last position. The position advances
+    /// only if its step has taken effect. Fails if the term changes.
     pub(crate) async fn scan<P: Clone + Send + 'static>(
         &self,
         mut position: P,
@@ -267,7 +273,7 @@ impl Duty {
         ))
     }
 
-    /// Carries out a step. Returns whether its guards held.
+    /// Executes a step. Returns whether its guards held.
     pub(crate) async fn take(&self, step: ScanStep, term: u64) -> Result<bool, Failure> {
         if !step.mutation.writes.is_empty() && !self.writer.mutate(step.mutation, term).await? {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! Reads all stored rows from time to time, to find damage while other nodes still have the data.
+//! Reads all stored rows periodically, to find damage while other nodes still have the data.
 //!
 //! Rows that no request reads could otherwise be damaged for years, and on several nodes. The reads
 //! are spread evenly over `automation.scrub_interval_s`, so they cost little. A damaged row stops
@@ -24,7 +24,7 @@ const COMPRESSION: u64 = 2;
 /// The shortest pause between two steps. It limits the rate to 50 MiB per second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// Reads step after step, until it is back where it began.
+/// Reads all rows once, from a random position around to the same position.
 pub async fn round(duty: &Duty) -> Result<(), Failure> {
     let shard = &duty.shard;
     let interval = Duration::from_secs(shard.node.config.automation.scrub_interval_s);
@@ -33,34 +33,36 @@ pub async fn round(duty: &Duty) -> Result<(), Failure> {
     }
     // The engine has reported the failure, and the node stops.
     let failed = |error: EngineError| Failure::new(Reason::NodeNotServing, error.to_string());
-    // All rounds of a process begin at the same place, so that each row is read once per interval.
+    // All rounds of a process begin at the same position, so that each row is read once per
+    // interval.
     let [random @ .., _, _, _] = shard
         .node
         .started_wall
         .0
         .wrapping_mul(0x9e37_79b9_7f4a_7c15)
         .to_be_bytes();
-    let first = Place::random(&*shard.engine.view(), random).map_err(failed)?;
-    let (mut place, mut families) = (first.clone(), 0);
-    while (families, &place.key) < (Family::ALL.len(), &first.key) {
+    let first = Position::random(&*shard.engine.view(), random).map_err(failed)?;
+    let (mut position, mut families) = (first.clone(), 0);
+    while (families, &position.key) < (Family::ALL.len(), &first.key) {
         let stored_bytes = shard.engine.usage().map_err(failed)?.disk_bytes;
         duty.rest(pause(interval, stored_bytes * COMPRESSION)).await;
         let _turn = duty.turn().await;
         let checked = shard
             .engine
-            .check_rows(place.family(), place.key.clone(), STEP_BYTES)
+            .check_rows(position.family(), position.key.clone(), STEP_BYTES)
             .await
             .map_err(failed)?;
         reached!("scrubbing.rows-read");
         metrics::counter!(SCRUBBED_BYTES_TOTAL).increment(checked.bytes);
         duty.stepped(None);
         families += usize::from(checked.next.is_none());
-        place.advance(checked.next);
+        position.advance(checked.next);
     }
     Ok(())
 }
 
-/// The pause after which all steps together take one interval. Each family needs at least one step.
+/// The pause between steps that spreads a round over one interval. Each column family needs at
+/// least one step.
 fn pause(interval: Duration, row_bytes: u64) -> Duration {
     let steps = row_bytes / STEP_BYTES + Family::ALL.len() as u64;
     (interval / u32::try_from(steps).unwrap_or(u32::MAX)).max(PAUSE_MIN)
@@ -68,14 +70,15 @@ fn pause(interval: Duration, row_bytes: u64) -> Duration {
 
 /// Where the next step begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct Position {
     /// The position of the family in [`Family::ALL`].
     family: usize,
     key: Bytes,
 }
 
-impl Place {
-    /// A random place. A node that restarts often would otherwise never get beyond the first rows.
+impl Position {
+    /// A random position. A node that restarts often would otherwise never get beyond the first
+    /// rows.
     fn random(view: &dyn View, [family, share @ ..]: [u8; 5]) -> Result<Self, EngineError> {
         let family = usize::from(family) % Family::ALL.len();
         let outermost = |direction| {
@@ -86,7 +89,7 @@ impl Place {
         };
         let (first, last) = (outermost(Direction::Forward)?, outermost(Direction::Backward)?);
         let key = between(&first, &last, u32::from_be_bytes(share));
-        Ok(Place { family, key })
+        Ok(Position { family, key })
     }
 
     fn family(&self) -> Family {
@@ -105,8 +108,8 @@ impl Place {
     }
 }
 
-/// The key at this share of the way from `first` to `last`. The keys of a family begin with the
-/// same bytes, so a key that is random from its first byte on would be before or after all of them.
+/// The key at this fraction of the way from `first` to `last`. The keys of a column family share a
+/// prefix, so a fully random key would sort before or after all of them.
 fn between(first: &[u8], last: &[u8], share: u32) -> Bytes {
     let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {
@@ -145,13 +148,16 @@ mod tests {
 
     #[test]
     fn after_the_last_family_comes_the_first() {
-        let mut place = Place {
+        let mut position = Position {
             family: Family::ALL.len() - 1,
             key: Bytes::from_static(b"k"),
         };
-        place.advance(Some(Bytes::from_static(b"l")));
-        assert_eq!((place.family, &place.key[..]), (Family::ALL.len() - 1, &b"l"[..]));
-        place.advance(None);
-        assert_eq!((place.family, &place.key[..]), (0, &b""[..]));
+        position.advance(Some(Bytes::from_static(b"l")));
+        assert_eq!(
+            (position.family, &position.key[..]),
+            (Family::ALL.len() - 1, &b"l"[..])
+        );
+        position.advance(None);
+        assert_eq!((position.family, &position.key[..]), (0, &b""[..]));
     }
 }

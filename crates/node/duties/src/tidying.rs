@@ -1,5 +1,5 @@
-//! The passes that remove and move the items of an account. Each step is a request of its own,
-//! whose items are found here with a scan. `due` carries out the steps whose time has come.
+//! The cleanup that removes and moves the items of an account. Each step is a separate request,
+//! whose items are found here with a scan. `due` executes the steps that are due.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Actor, Caller, RealmNumber};
 
-/// A request that the cluster makes by itself.
+/// An internal request, which has no request ID.
 pub(super) fn request(
     realm: RealmNumber,
     account: &AccountId,
@@ -33,8 +33,8 @@ pub(super) fn request(
     }
 }
 
-/// Moves the items that a merge of this account, or its undoing, has left to move. Returns the log
-/// index of the last step. If it stops early, the deadline of the pass is still there.
+/// Moves the remaining items after a merge of this account, or after its undoing. Returns the log
+/// index of the last step. If this stops early, the scheduled cleanup finishes the work.
 pub async fn finish_move(
     writer: &Arc<Writer>,
     realm: RealmNumber,

@@ -1,5 +1,4 @@
-//! What the leader does once with the data of earlier releases. Both duties belong to feature level
-//! 3.
+//! One-time migrations of data from earlier releases. Both belong to feature level 3.
 
 use holdfast_accounts::usage_of;
 use holdfast_markers::reached;
@@ -15,7 +14,7 @@ use super::runner::{Duty, ScanStep};
 /// The accounts that one step counts.
 const COUNTED_MAX: usize = 256;
 
-/// Gives claims to older passkeys. See [`passkey_sweep`].
+/// Adds the lookup rows (claims) for passkeys that earlier releases stored. See [`passkey_sweep`].
 pub async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
     if !duty.shard.has(Feature::WholePasskeys) || duty.shard.look(passkey_sweep::is_complete)? {
         return Ok(());
@@ -26,7 +25,7 @@ pub async fn claim_passkeys(duty: &Duty) -> Result<(), Failure> {
     .await
 }
 
-/// Counts the accounts that were stored before their changes were counted. Only the default realm
+/// Counts the usage of accounts that were stored before usage was tracked. Only the default realm
 /// can have any.
 ///
 /// All are counted in one view. The sequencer has counted every change after that view, and some
@@ -54,7 +53,7 @@ pub async fn count_accounts(duty: &Duty) -> Result<(), Failure> {
             .as_ref()
             .map(|last| ScanStep::default().reaching(ratio_before(&realm, last))))
     });
-    // No item is older than the counts.
+    // Items were introduced together with usage tracking, so all of them are already counted.
     let base = Usage {
         items: 0,
         item_bytes: 0,

@@ -23,11 +23,11 @@ use tonic::Status;
 use super::joining;
 
 /// How long the leader may take to add a node.
-const ADD: Duration = Duration::from_secs(10);
+const ADD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How often a node logs why it has not been added.
-const TELL_OF_WAITING: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often a node logs why it has not been added yet.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Asks the nodes of `cluster.join` in turn, until a leader has added this node.
 pub async fn apply(shard: Arc<Shard>) {
@@ -41,7 +41,7 @@ pub async fn apply(shard: Arc<Shard>) {
             answer => answer,
         };
         if let Err(status) = answer
-            && told_at.elapsed() >= TELL_OF_WAITING
+            && told_at.elapsed() >= LOG_INTERVAL
         {
             told_at = Instant::now();
             tracing::warn!(
@@ -50,7 +50,7 @@ pub async fn apply(shard: Arc<Shard>) {
                 "this node has not been added to its cluster yet"
             );
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
@@ -65,12 +65,12 @@ async fn ask(node: &Node, address: &str) -> Result<JoinReply, Status> {
         }),
     };
     let mut client = node.peers.client(address).map_err(Failure::for_node)?;
-    let reply = tokio::time::timeout(ADD, client.join(request)).await;
+    let reply = tokio::time::timeout(ADD_TIMEOUT, client.join(request)).await;
     let reply = reply.map_err(|_| Status::deadline_exceeded("there was no reply in time"))?;
     Ok(reply?.into_inner())
 }
 
-/// Adds the node that asks, or names the leader.
+/// Adds the requesting node as a learner. A follower returns the leader's address instead.
 pub async fn admit(
     calls: &Calls,
     node_id: NodeId,
@@ -88,7 +88,8 @@ pub async fn admit(
         let leader = leader.ok_or_else(|| Failure::no_leader("no leader is known"))?;
         return Ok(JoinReply { leader });
     }
-    // At the same addresses, `rebuilding` adds it. At others, it may have that id by mistake.
+    // The node's former ID is still a member. If it runs at that member's addresses, `rebuilding`
+    // adds it. At other addresses, it may have its ID by mistake.
     let members = calls.shard.group.members();
     if let Some((former, at)) = former_ids(node_id)
         .iter()
@@ -109,7 +110,7 @@ pub async fn admit(
         )),
         ..v1::AddLearnerRequest::default()
     };
-    Box::pin(request.run(calls, &Call::of_the_cluster(ADD), None)).await?;
+    Box::pin(request.run(calls, &Call::of_the_cluster(ADD_TIMEOUT), None)).await?;
     reached!("membership.joined-by-itself");
     Ok(JoinReply::default())
 }

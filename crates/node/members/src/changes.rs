@@ -1,5 +1,5 @@
-//! Changes of members: add, promote, remove, replace, and new addresses. A request may name the
-//! membership that it expects. If the membership is another one by then, the request is refused.
+//! Membership changes: add, promote, remove, replace, and new addresses. A request may name the
+//! membership that it expects, and is refused if the membership has changed since.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ macro_rules! membership_changes {
     ($($request:ident => $convert:path, $change:path, on $part:ident, continues: $continues:literal;)*) => {
         $(
             impl OnLeader<Members> for v1::$request {
-                const CONTINUES: bool = $continues;
+                const RESUMES_ON_NEXT_LEADER: bool = $continues;
 
                 async fn run(
                     self,
@@ -54,8 +54,8 @@ membership_changes! {
 }
 
 /// Checks that this node is still the leader. A leader that was deposed without noticing would
-/// answer from an old membership ("is already a member"). While a change is half done, there may be
-/// no quorum to ask. In that case, consensus asks the nodes that are left before it ends the
+/// answer from a stale membership ("is already a member"). During joint consensus, there may be no
+/// quorum to ask. In that case, `holdfast-consensus` asks the remaining nodes before it ends the
 /// change.
 async fn confirmed(shard: &Shard, call: &Call) -> Result<(), Failure> {
     if shard.leadership().is_me && !shard.group.status().membership_changing() {
@@ -68,7 +68,7 @@ async fn confirmed(shard: &Shard, call: &Call) -> Result<(), Failure> {
     }
 }
 
-/// The planned membership, if the change was only to be validated.
+/// The resulting membership of a dry run. `None`: the change was executed.
 type Planned = Option<v1::Membership>;
 
 /// The membership as it would be after `change`.
@@ -97,7 +97,7 @@ async fn add(
 ) -> Result<Planned, Failure> {
     let shard = &writer.shard;
     let status = shard.group.status();
-    expected(&status, &terms)?;
+    require_expected(&status, &terms)?;
     let mut location = roster::location(shard, node)?;
     let mut addresses = from_message(addresses);
     match status.members.iter().find(|member| member.id == node) {
@@ -115,11 +115,11 @@ async fn add(
         Some(_) if !terms.validate_only => return Ok(None),
         Some(_) => {}
         None => {
-            roster::free(shard, node)?;
-            let (directory, reported) = joining::introduced(shard, node, &addresses).await?;
+            roster::require_not_removed(shard, node)?;
+            let (directory, reported) = joining::verify_new_member(shard, node, &addresses).await?;
             (addresses.directory, location) = (Some(directory), reported);
             // The node may have been added and removed in the meantime.
-            roster::free(shard, node)?;
+            roster::require_not_removed(shard, node)?;
         }
     }
     if replaced.is_some_and(|old| votes(&status, old)) {
@@ -138,10 +138,10 @@ async fn add(
         }));
     }
     if location.read_replica && !feature_level::is_available(shard, Feature::ReadReplicas) {
-        // A leader of release 0.2.0 would take it for a spare.
+        // A leader of release 0.2.0 would treat it as a standby, and give it a vote.
         feature_level::ensure(writer, Feature::ReadReplicas, call.deadline).await?;
     }
-    // First, so that a read replica is never a member that could be given a vote.
+    // Stored before the node is added, so that a read replica can never be mistaken for a standby.
     if location != roster::location(shard, node)? {
         roster::remember(writer, node, |member| member.location = location.clone()).await?;
     }
@@ -153,13 +153,12 @@ async fn add(
     };
     let id = added.map_err(|error| refused(shard, error, Reason::MemberExists))?;
     crash_point!("membership.learner-added").await;
-    done(&terms.actor, &id, &format!("node {node} was added as a learner"));
+    log_change(&terms.actor, &id, &format!("node {node} was added as a learner"));
     Ok(None)
 }
 
-/// Adds a node that was rebuilt as a learner, at the addresses of the member `old` that it was
-/// before. `why` is logged.
-pub(crate) async fn take_in_rebuilt(
+/// Adds a rebuilt node as a learner, at the addresses of its former ID `old`. `why` is logged.
+pub(crate) async fn add_rebuilt(
     writer: &Writer,
     call: &Call,
     (old, new): (NodeId, NodeId),
@@ -184,14 +183,14 @@ pub(crate) async fn take_in_rebuilt(
 }
 
 /// Logs a change of the membership, with its actor and reason.
-fn done(actor: &Actor, membership: &str, what: &str) {
+fn log_change(actor: &Actor, membership: &str, what: &str) {
     let Actor { actor, reason, .. } = actor;
     tracing::info!(membership, actor, reason, "{what}");
 }
 
 async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
     let status = shard.group.status();
-    expected(&status, &terms)?;
+    require_expected(&status, &terms)?;
     member(&status, node)?;
     if votes(&status, node) && !status.membership_changing() {
         return Ok(None);
@@ -200,7 +199,7 @@ async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> 
         may_vote(&roster::location(shard, node)?, node, "node_id")?;
     }
     if terms.validate_only {
-        keeps_quorum(shard, call, None, Some(node)).await?;
+        require_quorum_after(shard, call, None, Some(node)).await?;
         return Ok(planned(&status, |members| {
             for member in members.iter_mut().filter(|member| member.node_id == node) {
                 member.set_role(v1::MemberRole::Voter);
@@ -213,25 +212,25 @@ async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> 
     let id = promoted
         .await
         .map_err(|error| refused_member(shard, error, Some(node)))?;
-    done(&terms.actor, &id, &format!("node {node} was promoted to voter"));
+    log_change(&terms.actor, &id, &format!("node {node} was promoted to voter"));
     Ok(None)
 }
 
 async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
     let status = writer.shard.group.status();
-    expected(&status, &terms)?;
+    require_expected(&status, &terms)?;
     member(&status, node)?;
     if !status.membership_changing() {
-        keeps_quorum(&writer.shard, call, Some(node), None).await?;
+        require_quorum_after(&writer.shard, call, Some(node), None).await?;
     }
     if terms.validate_only {
         return Ok(planned(&status, |members| {
             members.retain(|member| member.node_id != node);
         }));
     }
-    // The id is marked as retired before the removal, so that no removed id is ever forgotten. If
-    // the removal then fails, the member continues as before. While a change is half done, no row
-    // can be written, but the mark was written before that change.
+    // The ID is marked as retired before the removal, so that no removed ID is ever forgotten. If
+    // the removal then fails, the member continues as before. During an unfinished membership
+    // change, no row can be written, but the mark was written before that change.
     if !status.membership_changing() {
         roster::remember(writer, node, |member| member.retired = true).await?;
     }
@@ -243,7 +242,7 @@ async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) ->
     let id = removed
         .await
         .map_err(|error| refused(&writer.shard, error, Reason::QuorumAtRisk))?;
-    done(&terms.actor, &id, &format!("node {node} was removed"));
+    log_change(&terms.actor, &id, &format!("node {node} was removed"));
     Ok(None)
 }
 
@@ -255,9 +254,9 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
         terms,
     } = replace;
     let status = writer.shard.group.status();
-    expected(&status, &terms)?;
+    require_expected(&status, &terms)?;
     let known = |node| status.members.iter().any(|member| member.id == node);
-    // Either this request repeats one that is complete, or the old node was removed before the
+    // Either this request is the retry of a completed one, or the old node was removed before the
     // replacement was complete. In the second case, only the new node's vote is missing.
     if known(new) && !known(old) && roster::is_retired(&writer.shard, old) {
         if roster::location(&writer.shard, old)?.read_replica && !votes(&status, new) {
@@ -276,14 +275,14 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
             .replace(old, new, None, call.deadline.at())
             .await;
         let id = ended.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
-        done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
+        log_change(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
         return Ok(None);
     }
     let location = roster::location(&writer.shard, new)?;
     if votes(&status, old) {
         may_vote(&location, new, "new_node_id")?;
     }
-    keeps_quorum(&writer.shard, call, Some(old), Some(new)).await?;
+    require_quorum_after(&writer.shard, call, Some(old), Some(new)).await?;
     if terms.validate_only {
         return Ok(planned(&status, |members| {
             members.retain(|member| ![old, new].contains(&member.node_id));
@@ -306,7 +305,7 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
     swapped.map_err(|failure| failure.after(&format!("node {new} has joined to replace node {old}")))
 }
 
-/// Replaces `old` by the member `new`. `before` is the status from before `new` joined.
+/// Replaces `old` with the member `new`. `before` is the status from before `new` joined.
 async fn swap(
     writer: &Writer,
     call: &Call,
@@ -328,7 +327,7 @@ async fn swap(
         .replace(old, new, None, call.deadline.at())
         .await;
     let id = swapped.map_err(|error| refused_member(&writer.shard, error, Some(new)))?;
-    done(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
+    log_change(&terms.actor, &id, &format!("node {new} has replaced node {old}"));
     Ok(None)
 }
 
@@ -340,14 +339,14 @@ async fn set_addresses(
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
 ) -> Result<Planned, Failure> {
     let status = shard.group.status();
-    expected(&status, &terms)?;
+    require_expected(&status, &terms)?;
     member(&status, node)?;
     let addresses = from_message(addresses);
     let is_known = |member: &MemberStatus| member.id == node && member.addresses.same_ports(&addresses);
     if status.members.iter().any(is_known) && !terms.validate_only {
         return Ok(None);
     }
-    let (found, _) = joining::introduced(shard, node, &addresses).await?;
+    let (found, _) = joining::verify_new_member(shard, node, &addresses).await?;
     if shard.group.directory_of(node).is_some_and(|known| known != found) {
         return Err(Failure::new(
             Reason::MemberExists,
@@ -373,11 +372,11 @@ async fn set_addresses(
     let id = changed
         .await
         .map_err(|error| refused(shard, error, Reason::MemberExists))?;
-    done(&terms.actor, &id, &format!("node {node} is now at {peer}"));
+    log_change(&terms.actor, &id, &format!("node {node} is now at {peer}"));
     Ok(None)
 }
 
-/// Refuses to give a read replica a vote. `field` is where the request names the node.
+/// Refuses to give a read replica a vote. `field` is the request field with the node's ID.
 pub(super) fn may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
     if !location.read_replica || planted!("replica-gets-a-vote") {
         return Ok(());
@@ -396,15 +395,15 @@ fn votes(status: &GroupStatus, node: NodeId) -> bool {
 
 /// Refuses a request that expects another membership. Consensus checks this again when it makes the
 /// change.
-fn expected(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
+fn require_expected(status: &GroupStatus, terms: &Terms) -> Result<(), Failure> {
     match &terms.expected_membership_id {
         Some(expected) if *expected != status.membership_id => Err(changed(&status.membership_id)),
         _ => Ok(()),
     }
 }
 
-/// Refuses a change after which no majority of the voters would answer.
-async fn keeps_quorum(
+/// Refuses a change after which no quorum of the voters would be reachable.
+async fn require_quorum_after(
     shard: &Shard,
     call: &Call,
     leaves: Option<NodeId>,

@@ -1,5 +1,5 @@
-//! Asks the other members for their state: compares this node's clock and its replica (`replicas`)
-//! with theirs, and counts the members whose disks are nearly full.
+//! Polls the other members for reports. It compares this node's clock and replica (`replicas`) with
+//! theirs, and counts the members whose disks are nearly full.
 //!
 //! The results are about a quorum, so only voters count. The other members are asked, too, because
 //! they may know that this node was removed.
@@ -20,14 +20,15 @@ use crate::{Members, joining, messages, removal};
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
-/// Pause between two rounds until a quorum has agreed with this clock for the first time.
+/// Pause between two rounds until a quorum has first agreed with this node's clock.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 /// Pause between two rounds while this node waits for the others to confirm its state.
 const PAUSE_UNTRUSTED: Duration = Duration::from_millis(100);
 /// How long a member may take to report.
-const REPORT: Duration = Duration::from_millis(500);
-/// The same for a member in another region, which may need three round trips for the first report.
-const REPORT_FAR: Duration = Duration::from_millis(1_500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The report timeout for a member in another region, whose first report may need three round
+/// trips.
+const REPORT_TIMEOUT_FAR: Duration = Duration::from_millis(1_500);
 
 /// The result of asking each member once.
 struct Round {
@@ -39,7 +40,7 @@ struct Round {
     disks_nearly_full: usize,
 }
 
-/// What a member says about itself.
+/// The parts of a member's report that count towards a quorum.
 struct Answer {
     ahead_ms: i64,
     disk_nearly_full: bool,
@@ -67,7 +68,7 @@ impl Round {
     }
 }
 
-/// Compares again and again, and hands over leadership while this node is unfit for it.
+/// Polls the members in a loop, and transfers leadership while this node is unfit to lead.
 pub async fn repeat(members: Arc<Members>) {
     let mut handover = Handover::default();
     loop {
@@ -85,7 +86,7 @@ pub async fn repeat(members: Arc<Members>) {
         tokio::select! {
             biased;
             () = tokio::time::sleep(pause) => {}
-            // Soon, but not at once, so that all members can apply the same entries first.
+            // After a short pause, so that all members can apply the same entries first.
             () = members.shard.group.doubted(), if !planted!("state-used-without-confirmation") => tokio::time::sleep(PAUSE_FIRST).await,
         }
         let status = members.shard.group.status();
@@ -129,20 +130,24 @@ async fn ask(members: &Members, member: &MemberStatus) -> Option<(Answer, Replic
         digest: Some(replicas::to_message(StateDigest { index, digest })),
     });
     let is_far = member.location.is_far_from(&members.node.config.location());
-    let limit = if is_far { REPORT_FAR } else { REPORT };
+    let limit = if is_far {
+        REPORT_TIMEOUT_FAR
+    } else {
+        REPORT_TIMEOUT
+    };
     request.set_timeout(limit);
     let asked = members.node.clock.now();
     let reply = tokio::time::timeout(limit, client.report(request)).await.ok()?;
     members.rebuilding.note(member.id, reply.as_ref().err());
     let reply = reply.inspect_err(|refusal| members.shard.note_refusal(member.id, refusal));
-    let reply = reply.inspect_err(|refusal| removal::heed(&members.shard, refusal));
+    let reply = reply.inspect_err(|refusal| removal::stop_if_removed(&members.shard, refusal));
     let report = reply.ok()?.into_inner();
-    // Releases before 0.4.0 also answer a node of another founding.
+    // Releases before 0.4.0 also answer a node from another bootstrap, so check the directory ID.
     let directory = members.shard.group.directory_of(member.id);
     if report.joined && directory.is_some_and(|known| known != report.directory[..]) {
         return None;
     }
-    joining::heed(&members.shard, &report);
+    joining::stop_if_removed(&members.shard, &report);
     if report.steady_stamp != 0 {
         let steady_time = &members.node.steady_time;
         steady_time.learn(
@@ -205,7 +210,7 @@ mod tests {
         clock.measured((Millis(0), Instant::now()), round.ahead_ms, round.voters);
         assert!(!clock.confirmed(), "no other voter agrees");
 
-        // Learners that are not running yet do not keep a quorum from agreeing.
+        // Unreachable learners do not keep a quorum from agreeing.
         let mut round = Round::new();
         let agrees = Answer {
             ahead_ms: 5,

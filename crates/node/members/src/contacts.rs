@@ -1,8 +1,8 @@
-//! Who can call whom.
+//! Detects one-way network partitions, from the members' reports of whom they can reach.
 //!
-//! Raft needs only calls from the leader to the others. But those must call the leader for every
-//! write and every linearizable read. So a leader behind a closed port keeps its quorum, and the
-//! other nodes are useless. Reports tell it so, and it hands over.
+//! Raft needs only calls from the leader to the followers. But followers must call the leader for
+//! every write and every linearizable read. So a leader behind a closed port keeps its quorum while
+//! the other nodes cannot serve. It learns that from their reports, and transfers leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,23 +19,24 @@ use tokio::time::Instant;
 use super::Members;
 use super::zones::voters;
 
-/// A member must say in this many reports in a row that it cannot call this node. One such report
-/// is normal at the end of an outage.
+/// How many consecutive reports must say that a member cannot reach this node. One such report is
+/// normal at the end of an outage.
 const COMPLAINTS_MIN: u32 = 2;
-/// How long a transfer may take.
-const TRANSFER: Duration = Duration::from_secs(3);
+/// The timeout of a leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
-const FAILED: Duration = Duration::from_secs(30);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 
-/// The last answer of each other member. `None`: it gave none.
+/// The last report of each other member. `None`: it did not answer.
 #[derive(Debug, Default)]
 pub struct Contacts(Mutex<BTreeMap<NodeId, Option<Contact>>>);
 
 #[derive(Debug)]
 struct Contact {
-    /// The members that it cannot call.
+    /// The members that this member cannot reach.
     silent: Vec<NodeId>,
-    /// The number of reports in a row in which it lacked a leader and could not call this node.
+    /// The number of consecutive reports in which the member had no leader and could not reach this
+    /// node.
     complaints: u32,
     term: u64,
     draining: bool,
@@ -43,7 +44,7 @@ struct Contact {
 }
 
 impl Contacts {
-    /// Notes a member's report to the node `me`.
+    /// Records a member's report. `me` is this node's ID.
     pub(super) fn heard(&self, me: NodeId, report: &ReportReply) {
         let mut contacts = self.0.lock();
         let known = contacts.entry(report.node_id).or_default();
@@ -77,7 +78,8 @@ impl Contacts {
             .collect()
     }
 
-    /// Whether a member reports a later term. Raft may not tell a leader that no node can call.
+    /// Whether a member reports a term after `term`. Raft may not tell a leader that no node can
+    /// reach.
     pub fn has_ended(&self, term: u64) -> bool {
         self.0
             .lock()
@@ -91,8 +93,8 @@ impl Contacts {
         Some(self.0.lock().get(&member)?.as_ref()?.voters_wanted)
     }
 
-    /// The voter that should lead because no majority can call this leader. It must be able to call
-    /// a majority itself. Otherwise the cluster would lose the only node that can write.
+    /// The voter that should take over because no majority can reach this leader. It must be able
+    /// to reach a majority itself. Otherwise the cluster would lose the only node that can write.
     fn successor(&self, status: &GroupStatus) -> Option<NodeId> {
         let contacts = self.0.lock();
         let contact = |id: &NodeId| contacts.get(id)?.as_ref();
@@ -109,7 +111,7 @@ impl Contacts {
         fit.min_by_key(|(_, one)| one.draining).map(|(id, _)| id)
     }
 
-    /// The message of the alarm on a node to which no quorum confirms a leader.
+    /// The message of the alarm on a node that has no confirmed leader.
     pub fn why_no_leader(&self, status: &GroupStatus) -> String {
         let mut silent = self.silent();
         let cannot_call = |one: &Contact| one.silent.contains(&status.node_id);
@@ -134,7 +136,7 @@ impl Contacts {
     }
 }
 
-/// Hands leadership over if the voters cannot call this node. A duty of the leader.
+/// Transfers leadership if the voters cannot reach this node. The leader calls this periodically.
 pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> {
     let shard = &members.shard;
     let status = shard.group.status();
@@ -148,14 +150,15 @@ pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> 
     );
     let handed = shard
         .group
-        .transfer_leadership(Some(to), &[], Instant::now() + TRANSFER)
+        .transfer_leadership(Some(to), &[], Instant::now() + TRANSFER_TIMEOUT)
         .await;
-    // The successor cannot call this node either, so a success may look like a timeout.
+    // The successor cannot reach this node either, so a successful transfer may look like a
+    // timeout.
     if let Err(error) = handed
         && !members.contacts.has_ended(status.term)
     {
         tracing::warn!(to, %error, "leadership could not be handed over");
-        tokio::time::sleep(FAILED).await;
+        tokio::time::sleep(FAILURE_BACKOFF).await;
         return Err(Failure::new(
             Reason::NoLeader,
             format!("node {to} did not take over: {error}"),

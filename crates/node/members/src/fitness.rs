@@ -1,8 +1,8 @@
-//! The leader is a node that can take writes.
+//! Keeps leadership on a node that can accept writes.
 //!
-//! Raft elects any voter whose log is long enough. So each node says in its reports what would make
-//! it refuse writes. A leader with such an obstacle hands over to a voter without one. If there is
-//! none, it stays.
+//! Raft elects any voter whose log is up to date. So each node reports what would make it refuse
+//! writes. A leader with such an obstacle transfers leadership to a voter without one. If there is
+//! none, it stays the leader.
 
 use std::time::Duration;
 
@@ -13,20 +13,23 @@ use tokio::time::Instant;
 
 use super::leadership::other_voters;
 
-/// How long a transfer may take.
-const TRANSFER: Duration = Duration::from_secs(3);
+/// The timeout of a leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a transfer has failed, because each attempt may interrupt the other writes.
-const FAILED: Duration = Duration::from_secs(10);
-/// How long a node that has just started may take to open its keys.
-const OPENING: Duration = Duration::from_secs(5);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
+/// How long a node that has just started may take to unwrap its keys.
+const UNWRAP_GRACE: Duration = Duration::from_secs(5);
 
 /// Why a node would refuse writes as the leader.
 #[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
+    /// Its clock cannot be trusted, for this reason.
     #[error("{0}")]
     Clock(String),
+    /// Its disk is nearly full.
     #[error("its disk is nearly full")]
     DiskFull,
+    /// It cannot unwrap a data key that encrypts secrets.
     #[error("it lacks a key for secrets")]
     Locked,
 }
@@ -37,33 +40,36 @@ pub fn obstacle(shard: &Shard) -> Option<Obstacle> {
     clock
         .or_else(|| shard.node.disk.nearly_full().then_some(Obstacle::DiskFull))
         .or_else(|| {
-            (shard.node.started.elapsed() >= OPENING && shard.is_locked()).then_some(Obstacle::Locked)
+            (shard.node.started.elapsed() >= UNWRAP_GRACE && shard.is_locked()).then_some(Obstacle::Locked)
         })
 }
 
-/// Whether the member with this report would take writes, and is willing to.
+/// Whether the member with this report could accept writes, and is not draining.
 pub(super) fn is_fit(report: &ReportReply) -> bool {
     // Releases before 0.5.0 report only their disk.
     !report.draining && !report.disk_nearly_full && report.unfit.is_empty()
 }
 
-/// The attempts of one node to hand over.
+/// The backoff state of this node's leadership transfers.
 #[derive(Default)]
 pub(super) struct Handover {
     failed: Option<Instant>,
 }
 
 impl Handover {
-    /// Hands over if this node leads, has an obstacle, and another voter has none.
+    /// Transfers leadership if this node leads and has an obstacle, and another voter has none.
     pub(super) async fn if_unfit(&mut self, shard: &Shard) {
-        let is_resting = self.failed.is_some_and(|failed| failed.elapsed() < FAILED);
+        let is_resting = self
+            .failed
+            .is_some_and(|failed| failed.elapsed() < FAILURE_BACKOFF);
         if !shard.leadership().is_me || is_resting {
             return;
         }
         let Some(obstacle) = obstacle(shard) else { return };
-        let deadline = Instant::now() + TRANSFER;
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let others = other_voters(shard, &shard.group.status(), deadline).await;
-        // A voter of an earlier release does not report that its clock is as wrong as this one.
+        // A voter of an earlier release does not report a clock fault, so skip voters whose clock
+        // is as wrong as this node's.
         let shares_clock = |report: &ReportReply| {
             let apart_ms = report.wall_ms.abs_diff(shard.node.clock.now().0);
             matches!(obstacle, Obstacle::Clock(_)) && apart_ms <= shard.node.config.limits.clock_offset_ms_max
@@ -80,7 +86,7 @@ impl Handover {
         tracing::warn!(to, "this node hands leadership over, because {obstacle}");
         if let Err(error) = shard.group.transfer_leadership(Some(to), &[], deadline).await {
             tracing::warn!(to, %error, "leadership could not be handed over");
-            // A wrong clock stops all writes, so another attempt interrupts none.
+            // A wrong clock already stops all writes, so another attempt needs no backoff.
             self.failed = (!matches!(obstacle, Obstacle::Clock(_))).then(Instant::now);
         }
     }

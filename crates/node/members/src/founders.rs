@@ -1,8 +1,9 @@
-//! What a node that has not joined learns from the nodes that its configuration names.
+//! What a node that has not joined learns from the initial members (*founders*) and seed addresses
+//! in its configuration.
 //!
 //! The answers also reveal nodes of other clusters. A node that has never joined stops if its
-//! founders belong to another cluster. A node that has joined refuses such strangers and continues:
-//! otherwise a single wrong address could stop a healthy cluster.
+//! founders belong to another cluster. A node that has joined refuses such foreign nodes and
+//! continues: otherwise a single wrong address could stop a healthy cluster.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +19,13 @@ use holdfast_types::NodeId;
 use holdfast_wire::internal::{ReportReply, ReportRequest};
 use holdfast_wire::status::{ErrorView, Reason};
 
-use super::joining::{ASK, JOINED, directory_in, has_data};
+use super::joining::{ASK_TIMEOUT, JOINED, directory_in, has_data};
 
-/// Why a node does not create the cluster.
+/// Why a node does not bootstrap the cluster.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
     #[error(transparent)]
-    Hopeless(#[from] StartError),
+    Fatal(#[from] StartError),
     #[error("{0} belongs to a cluster with this id, so this node joins when the leader adds it")]
     Exists(String),
     #[error("the cluster is created only if the other nodes confirm that they have no data either. {0}")]
@@ -43,12 +44,12 @@ pub(super) enum Obstacle {
          volumes and node.data_dir, and start the other members. If all their data is lost, use `holdfast backup \
          restore`. A new, empty cluster needs a new cluster.id"
     )]
-    PlaceKnows(String),
+    KnownToBackupLocation(String),
     #[error(
         "the backup place cannot be asked whether this cluster has existed before: {0}. If the cluster is new, \
          `holdfast cluster init --without-asking-backups` creates it nevertheless"
     )]
-    PlaceIsSilent(String),
+    BackupLocationUnreachable(String),
 }
 
 /// The answer from an address.
@@ -58,29 +59,29 @@ enum Answer {
     /// Another node of this cluster.
     OtherNode { id: String, joined: bool },
     /// A node of another cluster.
-    Stranger { cluster: String, joined: bool },
-    /// None.
+    OtherCluster { cluster: String, joined: bool },
+    /// No answer.
     Silent,
 }
 
 impl Answer {
-    /// Whether it shows that this cluster exists.
+    /// Whether the answer proves that this cluster already exists.
     fn is_of_member(&self) -> bool {
         match self {
             Answer::Known(reply) => reply.joined,
             Answer::OtherNode { joined, .. } => *joined,
-            Answer::Stranger { .. } | Answer::Silent => false,
+            Answer::OtherCluster { .. } | Answer::Silent => false,
         }
     }
 }
 
-/// The data directories of all founders, if each of the others has neither joined nor voted.
+/// The directory IDs of all initial members, if none of the others has joined or voted.
 ///
-/// A majority is not enough: if two of three founders lost their disks, one after the other, they
-/// could create a second cluster beside the node that still has the data.
+/// A majority is not enough: if two of three initial members lost their disks one after the other,
+/// they could bootstrap a second cluster beside the node that still has the data.
 pub(super) async fn all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Directory>, Obstacle> {
     let (me, answers) = (shard.node.id(), ask_founders(&shard.node).await);
-    unless_hopeless(shard, &answers)?;
+    require_can_join(shard, &answers)?;
     let mut directories = BTreeMap::from([(me, shard.group.directory())]);
     let mut voted = Vec::from_iter((shard.group.voted_term() > 0).then_some(me));
     for (founder, answer) in &answers {
@@ -101,17 +102,17 @@ pub(super) async fn all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Director
     }
     if !voted.is_empty() {
         reached!("roster.waits-for-who-voted");
-        return Err(have_voted(&voted));
+        return Err(unfinished_bootstrap(&voted));
     }
     if directories.len() <= answers.len() {
         reached!("start.waits-for-founders");
-        return Err(Obstacle::Nodes(missing(&answers)));
+        return Err(Obstacle::Nodes(describe_missing(&answers)));
     }
     Ok(directories)
 }
 
-/// The obstacle of a founding that has begun.
-pub(super) fn have_voted(voted: &[NodeId]) -> Obstacle {
+/// The obstacle while a bootstrap has begun but not finished.
+pub(super) fn unfinished_bootstrap(voted: &[NodeId]) -> Obstacle {
     Obstacle::Nodes(format!(
         "Nodes {voted:?} have voted to create the cluster, but creation has not finished. Start all founders. If the \
          node they voted for has lost its data directory, it never will finish. In that case, begin again with a \
@@ -122,17 +123,18 @@ pub(super) fn have_voted(voted: &[NodeId]) -> Obstacle {
 /// Checks that each address of `cluster.join` answers, and that no node there has joined.
 pub(super) async fn none_to_join(shard: &Shard) -> Result<(), Obstacle> {
     let seeds = &shard.node.config.cluster.join;
-    // No node has the id 0. The refusal says whether the node has joined, in every release.
+    // No node has the ID 0, so every node refuses. In every release, the refusal says whether the
+    // node has joined.
     let answers = join_all(seeds.iter().map(|seed| ask(&shard.node, 0, seed))).await;
     let first = |is: fn(&Answer) -> bool| answers.iter().position(is).map(|at| &seeds[at]);
     if let Some(seed) = first(Answer::is_of_member) {
         return Err(Obstacle::Exists(format!("the node at {seed}")));
     }
-    // A balanced address may lead back to this node while all others are down.
+    // A load balancer's address may lead back to this node while all others are down.
     let me = shard.node.id().to_string();
     let is_me = |answer: &Answer| matches!(answer, Answer::OtherNode { id, .. } if *id == me);
     let is_alone = shard.node.config.joins_others() && answers.iter().all(is_me);
-    let silent = first(|answer| matches!(answer, Answer::Silent | Answer::Stranger { .. }));
+    let silent = first(|answer| matches!(answer, Answer::Silent | Answer::OtherCluster { .. }));
     match silent.or(seeds.first().filter(|_| is_alone)) {
         Some(seed) => Err(Obstacle::Nodes(format!(
             "No other node of this cluster answers at {seed} in cluster.join, and that node may have the data. Start \
@@ -142,13 +144,14 @@ pub(super) async fn none_to_join(shard: &Shard) -> Result<(), Obstacle> {
     }
 }
 
-/// Checks that a founder that has stored the first membership can still join.
+/// Checks that an initial member that has stored the first membership can still join.
 pub(super) async fn may_still_join(shard: &Shard) -> Result<(), Obstacle> {
-    Ok(unless_hopeless(shard, &ask_founders(&shard.node).await)?)
+    Ok(require_can_join(shard, &ask_founders(&shard.node).await)?)
 }
 
-/// Names the founders that are not at their addresses. One of them keeps all others waiting.
-fn missing(answers: &[(&InitialMember, Answer)]) -> String {
+/// Describes the initial members that do not answer at their addresses. Any one of them blocks the
+/// bootstrap.
+fn describe_missing(answers: &[(&InitialMember, Answer)]) -> String {
     let named = answers
         .iter()
         .filter_map(|(InitialMember { id, peer, .. }, answer)| match answer {
@@ -156,7 +159,7 @@ fn missing(answers: &[(&InitialMember, Answer)]) -> String {
             Answer::OtherNode { id: found, .. } => {
                 Some(format!("Node {found} answers at {peer}, not node {id}"))
             }
-            Answer::Stranger { cluster, .. } => Some(format!(
+            Answer::OtherCluster { cluster, .. } => Some(format!(
                 "Node {id} at {peer} belongs to cluster {cluster}: correct its cluster.id, or its address in \
              cluster.initial_members"
             )),
@@ -165,7 +168,7 @@ fn missing(answers: &[(&InitialMember, Answer)]) -> String {
     named.collect::<Vec<_>>().join(". ")
 }
 
-/// Asks the other founders about this node.
+/// Asks the other initial members for their reports about this node.
 async fn ask_founders(node: &Node) -> Vec<(&InitialMember, Answer)> {
     let founders = node.config.cluster.initial_members.iter();
     let others = founders.filter(|founder| founder.id != node.id());
@@ -180,7 +183,7 @@ async fn ask(node: &Node, id: NodeId, address: &str) -> Answer {
         header: Some(node.peers.header(id)),
         ..ReportRequest::default()
     };
-    let refusal = match tokio::time::timeout(ASK, client.report(request)).await {
+    let refusal = match tokio::time::timeout(ASK_TIMEOUT, client.report(request)).await {
         Ok(Ok(reply)) => return Answer::Known(Box::new(reply.into_inner())),
         Ok(Err(status)) => ErrorView::of(&status),
         Err(_) => None,
@@ -192,19 +195,19 @@ async fn ask(node: &Node, id: NodeId, address: &str) -> Answer {
     let joined = fact(JOINED).as_deref() == Some("true");
     if refusal.known_reason() == Reason::WrongCluster {
         let cluster = fact(CLUSTER_ID).unwrap_or_else(|| "another cluster".to_owned());
-        return Answer::Stranger { cluster, joined };
+        return Answer::OtherCluster { cluster, joined };
     }
     fact(NODE_ID).map_or(Answer::Silent, |id| Answer::OtherNode { id, joined })
 }
 
-/// Fails if this node, which has not joined, never can.
+/// Fails if this node has not joined, and the answers show that it never can.
 ///
-/// If a single founder belongs to another cluster, that founder may be misconfigured, and this node
-/// can wait until an operator corrects it. So such a founder counts only if it has joined its own
-/// cluster, or if too few other founders are left for a quorum.
-fn unless_hopeless(shard: &Shard, answers: &[(&InitialMember, Answer)]) -> Result<(), StartError> {
+/// If a single initial member belongs to another cluster, it may just be misconfigured, and this
+/// node can wait until an operator corrects it. So such a member is fatal only if it has joined its
+/// own cluster, or if too few others are left for a quorum.
+fn require_can_join(shard: &Shard, answers: &[(&InitialMember, Answer)]) -> Result<(), StartError> {
     let founders = shard.node.config.cluster.initial_members.len();
-    let mut strangers = Vec::new();
+    let mut foreign = Vec::new();
     for (founder, answer) in answers {
         match answer {
             Answer::Known(reply) if !reply.sender_removed_by.is_empty() => {
@@ -213,13 +216,13 @@ fn unless_hopeless(shard: &Shard, answers: &[(&InitialMember, Answer)]) -> Resul
                     membership: reply.sender_removed_by.clone(),
                 });
             }
-            Answer::Stranger { cluster, joined } => strangers.push((founder, cluster, *joined)),
+            Answer::OtherCluster { cluster, joined } => foreign.push((founder, cluster, *joined)),
             _ => {}
         }
     }
-    let settled = strangers.iter().find(|(.., joined)| *joined);
-    let no_quorum = founders - strangers.len() < founders / 2 + 1;
-    let Some((founder, cluster, _)) = settled.or(strangers.first().filter(|_| no_quorum)) else {
+    let settled = foreign.iter().find(|(.., joined)| *joined);
+    let no_quorum = founders - foreign.len() < founders / 2 + 1;
+    let Some((founder, cluster, _)) = settled.or(foreign.first().filter(|_| no_quorum)) else {
         return Ok(());
     };
     Err(StartError::OtherCluster {
@@ -247,12 +250,12 @@ mod tests {
             node_id: 2,
             ..ReportReply::default()
         };
-        let stranger = Answer::Stranger {
+        let stranger = Answer::OtherCluster {
             cluster: "b".into(),
             joined: false,
         };
         let answers = [Answer::Known(Box::new(known)), stranger, Answer::Silent];
-        let named = missing(&founders[1..].iter().zip(answers).collect::<Vec<_>>());
+        let named = describe_missing(&founders[1..].iter().zip(answers).collect::<Vec<_>>());
         assert!(
             named.contains("Node 3 at hf3:7300 belongs to cluster b:"),
             "{named}"

@@ -1,8 +1,9 @@
-//! Creates the cluster, once.
+//! Bootstraps the cluster, exactly once.
 //!
-//! An empty directory does not show whether a cluster is new or a disk is lost. So a founder
-//! creates the cluster only if no other node (`founders`) and no backup place knows the cluster's
-//! id. With `cluster.found = "on-command"`, it also waits for an operator.
+//! An empty directory does not show whether a cluster is new or a disk is lost. So an initial
+//! member (a *founder*) bootstraps the cluster only if no other node (`founders`) and no backup
+//! location knows the cluster's ID. With `cluster.found = "on-command"`, it also waits for an
+//! operator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,28 +29,30 @@ use super::founders::{self, Obstacle};
 use super::joining::{has_data, joined};
 
 /// How long a node that has not joined waits before it asks again.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
-/// The same after it has asked the backup place, whose requests cost money.
-const ASK_PLACE_AGAIN: Duration = Duration::from_secs(5);
-/// How long the backup place may take to answer.
-const PLACE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The retry pause after asking the backup location, whose requests cost money.
+const BACKUP_LOCATION_RETRY: Duration = Duration::from_secs(5);
+/// How long the backup location may take to answer.
+const BACKUP_LOCATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node waits for other nodes before it raises an alarm.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The same for a node that is no founder. An operator may be about to add it.
-const PATIENCE_UNTIL_ADDED: Duration = Duration::from_secs(600);
-/// Members that run have called a node within this time after its start.
-const LISTEN: Duration = Duration::from_secs(5);
+const ALARM_DELAY: Duration = Duration::from_secs(10);
+/// The delay of that alarm on a node that is not an initial member. An operator may be about to add
+/// it.
+const ALARM_DELAY_UNTIL_ADDED: Duration = Duration::from_secs(600);
+/// Running members call a node within this time after its start.
+const LISTEN_TIME: Duration = Duration::from_secs(5);
 
-/// Who wants the cluster to be created.
+/// What triggers the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum Trigger {
     /// The node's configuration.
     Configured,
-    /// An operator. The backup place has `patience` to answer.
+    /// An operator's command. The backup location has `patience` to answer.
     Commanded { excused: Excused, patience: Duration },
 }
 
-/// Refuses to start a founder that can never join. Creates the cluster if that needs no wait.
+/// Refuses to start an initial member that can never join. Bootstraps the cluster if that needs no
+/// wait.
 pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
     let config = &shard.node.config;
     if has_data(shard) || !config.is_founder() {
@@ -58,26 +61,26 @@ pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
     if lacks_peers_to_rejoin(config) && config.cluster.found == Found::AtFirstStart {
         listen_for_members(shard).await?;
     }
-    // A place may take long to answer, so `until_joined` asks it.
+    // A backup location may take long to answer, so only `until_joined` asks it.
     let result = match config.ledger_place() {
         Some(_) => founders::all_empty(shard).await.map(drop),
-        None => found(shard, Wish::Configured).await,
+        None => found(shard, Trigger::Configured).await,
     };
     match result {
-        Err(Obstacle::Hopeless(error)) => Err(error),
-        // `until_joined` meets the obstacle again, and reports it.
+        Err(Obstacle::Fatal(error)) => Err(error),
+        // `until_joined` will hit the same obstacle, and report it.
         _ => Ok(()),
     }
 }
 
-/// Whether the node should return by itself after the loss of its disk, but knows no other node.
+/// Whether the node should rejoin automatically after losing its disk, but knows no other node.
 fn lacks_peers_to_rejoin(config: &Config) -> bool {
     config.automation.rebuild_empty && config.cluster.initial_members.len() == 1 && !config.joins_others()
 }
 
 /// Gives the members of an existing cluster time to call a node that cannot ask them.
 async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
-    let has_failed = tokio::time::timeout(LISTEN, shard.node.fatal.wait())
+    let has_failed = tokio::time::timeout(LISTEN_TIME, shard.node.fatal.wait())
         .await
         .is_ok();
     match shard.group.called_by_member() {
@@ -92,14 +95,15 @@ async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
     }
 }
 
-/// Says why an empty node that is no founder waits, unless a member answers in `cluster.join`. A
-/// new node looks like one without its volume, so it only warns at first.
+/// Reports why an empty node that is not an initial member is waiting, unless a member answers at
+/// `cluster.join`. A new node looks like one that lost its volume, so it logs a warning long before
+/// it raises the alarm.
 async fn until_added(members: &Members) {
     let (shard, began, mut has_warned) = (&members.shard, Instant::now(), false);
     let why = "no member has added it. If it has run before or was restored, check its volume and node.data_dir. If \
                it is new, add it with `holdfast cluster add-learner`, or check cluster.join";
     loop {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(ALARM_DELAY).await;
         if has_data(shard) {
             return;
         }
@@ -107,13 +111,13 @@ async fn until_added(members: &Members) {
         if is_alone && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(why, "this node has no data and is waiting");
         }
-        let is_late = is_alone && began.elapsed() >= PATIENCE_UNTIL_ADDED;
+        let is_late = is_alone && began.elapsed() >= ALARM_DELAY_UNTIL_ADDED;
         *members.founding_obstacle.lock() = is_late.then(|| why.to_owned());
     }
 }
 
-/// Runs until this node has joined. A founder creates the cluster once it may, and stops if it can
-/// never join.
+/// Runs until this node has joined. An initial member bootstraps the cluster once it may, and stops
+/// if it can never join.
 pub async fn until_joined(members: Arc<Members>) {
     let (shard, began) = (&members.shard, Instant::now());
     if !shard.node.config.is_founder() {
@@ -121,18 +125,20 @@ pub async fn until_joined(members: Arc<Members>) {
     }
     while !joined(shard) {
         let result = match has_data(shard) {
-            false => found(shard, Wish::Configured).await,
+            false => found(shard, Trigger::Configured).await,
             true => founders::may_still_join(shard).await,
         };
         let pause = match result {
-            Err(Obstacle::PlaceKnows(_) | Obstacle::PlaceIsSilent(_)) => ASK_PLACE_AGAIN,
-            _ => ASK_AGAIN,
+            Err(Obstacle::KnownToBackupLocation(_) | Obstacle::BackupLocationUnreachable(_)) => {
+                BACKUP_LOCATION_RETRY
+            }
+            _ => RETRY_PAUSE,
         };
         let why = match result {
-            Err(Obstacle::Hopeless(error)) if !joined(shard) => {
+            Err(Obstacle::Fatal(error)) if !joined(shard) => {
                 return shard.node.fatal.report(error.to_string());
             }
-            Err(Obstacle::Exists(_) | Obstacle::Nodes(_)) if began.elapsed() < PATIENCE => None,
+            Err(Obstacle::Exists(_) | Obstacle::Nodes(_)) if began.elapsed() < ALARM_DELAY => None,
             result => result.err().map(|obstacle| obstacle.to_string()),
         };
         *members.founding_obstacle.lock() = why;
@@ -140,14 +146,14 @@ pub async fn until_joined(members: Arc<Members>) {
     }
 }
 
-/// Carries out InitCluster. Returns whether this call has created the cluster.
+/// Executes InitCluster. Returns whether this call bootstrapped the cluster.
 pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> Result<bool, Failure> {
     if has_data(shard) {
         return Ok(false);
     }
     let patience = deadline.left() / 2;
     let result = match shard.node.config.is_founder() {
-        true => found(shard, Wish::Commanded { excused, patience }).await,
+        true => found(shard, Trigger::Commanded { excused, patience }).await,
         false => match founders::none_to_join(shard).await {
             exists @ Err(Obstacle::Exists(_)) => exists,
             _ => Err(Obstacle::NoFounder),
@@ -155,22 +161,22 @@ pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> 
     };
     match result {
         Ok(()) => Ok(true),
-        Err(Obstacle::Exists(_) | Obstacle::Hopeless(StartError::IdUsed { .. })) => Ok(false),
-        Err(obstacle @ (Obstacle::Nodes(_) | Obstacle::PlaceIsSilent(_))) => {
+        Err(Obstacle::Exists(_) | Obstacle::Fatal(StartError::IdUsed { .. })) => Ok(false),
+        Err(obstacle @ (Obstacle::Nodes(_) | Obstacle::BackupLocationUnreachable(_))) => {
             Err(Failure::new(Reason::NodeNotServing, obstacle.to_string()))
         }
         Err(obstacle) => Err(Failure::new(Reason::FoundingRefused, obstacle.to_string())),
     }
 }
 
-/// Creates the cluster, unless something shows that it may exist.
+/// Bootstraps the cluster, unless there is evidence that it may already exist.
 ///
-/// The founders are asked twice, because one round of answers is not a consistent snapshot. A
-/// founder that is still empty in the second round was empty throughout the first.
-async fn found(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
+/// The initial members are asked twice, because one round of answers is not a consistent snapshot.
+/// A member that is still empty in the second round was empty throughout the first.
+async fn found(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
     let first = founders::all_empty(shard).await?;
     if !planted!("founds-again") {
-        is_unknown(shard, wish).await?;
+        require_unknown_cluster(shard, trigger).await?;
     }
     if founders::all_empty(shard).await? != first {
         return Err(Obstacle::Nodes(
@@ -180,18 +186,19 @@ async fn found(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
     initialize(shard, &first).await
 }
 
-/// Checks all that may know the cluster, apart from its founders.
-async fn is_unknown(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
+/// Checks that the bootstrap is allowed, and that no caller, seed address or backup location knows
+/// the cluster.
+async fn require_unknown_cluster(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
     let config = &shard.node.config;
     if let Some(node) = shard.group.called_by_member() {
         return Err(Obstacle::Exists(format!("node {node}")));
     }
-    if wish == Wish::Configured && config.cluster.found == Found::OnCommand {
+    if trigger == Trigger::Configured && config.cluster.found == Found::OnCommand {
         return Err(Obstacle::NoCommand);
     }
-    let (excused, patience) = match wish {
-        Wish::Configured => (Excused::default(), PLACE),
-        Wish::Commanded { excused, patience } => (excused, patience),
+    let (excused, patience) = match trigger {
+        Trigger::Configured => (Excused::default(), BACKUP_LOCATION_TIMEOUT),
+        Trigger::Commanded { excused, patience } => (excused, patience),
     };
     match founders::none_to_join(shard).await {
         Err(Obstacle::Nodes(_)) if excused.nodes => {
@@ -210,16 +217,16 @@ async fn is_unknown(shard: &Shard, wish: Wish) -> Result<(), Obstacle> {
     };
     match knows {
         Ok(false) => Ok(()),
-        Ok(true) => Err(Obstacle::PlaceKnows(place.to_owned())),
+        Ok(true) => Err(Obstacle::KnownToBackupLocation(place.to_owned())),
         Err(error) if excused.place => {
             tracing::warn!(%error, "an operator creates the cluster although the backup place cannot be asked");
             Ok(())
         }
-        Err(error) => Err(Obstacle::PlaceIsSilent(error)),
+        Err(error) => Err(Obstacle::BackupLocationUnreachable(error)),
     }
 }
 
-/// Stores the first membership. All founders would store the same, so none has to be first.
+/// Stores the first membership. All initial members store the same one, so none has to be first.
 async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) -> Result<(), Obstacle> {
     let founders = shard.node.config.cluster.initial_members.iter();
     let members = founders.map(|member| {
@@ -236,14 +243,14 @@ async fn initialize(shard: &Shard, directories: &BTreeMap<NodeId, Directory>) ->
             tracing::info!("this node has stored the first membership of a new cluster");
             Ok(())
         }
-        Err(InitializeError::AlreadyInitialized) => Err(founders::have_voted(&[shard.node.id()])),
+        Err(InitializeError::AlreadyInitialized) => Err(founders::unfinished_bootstrap(&[shard.node.id()])),
         Err(InitializeError::Refused(why) | InitializeError::Stopped(why)) => {
             Err(StartError::Found(shard.node.fatal.reason().unwrap_or(why)).into())
         }
     }
 }
 
-/// The alarms about a cluster that is not founded, was founded twice, or could be.
+/// The alarms about a cluster that is not bootstrapped, was bootstrapped twice, or could be.
 pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item = Condition> {
     let obstacle = members.founding_obstacle.lock().clone();
     let waits = obstacle.filter(|_| !has_data(&members.shard));
@@ -264,7 +271,7 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
         (v1::AlarmKind::TwoClusters, two.map(|two| two.to_string())),
         (
             v1::AlarmKind::MayFoundAgain,
-            risk(&members.node.config, voters.count()),
+            empty_disk_risk(&members.node.config, voters.count()),
         ),
     ];
     found.into_iter().filter_map(|(kind, what)| {
@@ -276,10 +283,12 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
     })
 }
 
-/// What this configuration would do wrong with an empty disk, in a cluster with so many voters.
-fn risk(config: &Config, voters: usize) -> Option<String> {
+/// What would go wrong with this configuration after the loss of the disk, given the number of
+/// voters.
+fn empty_disk_risk(config: &Config, voters: usize) -> Option<String> {
     let founders = config.cluster.initial_members.len();
-    // A folder may be unmounted together with the disk, and then looks like a new one.
+    // A backup directory may be unmounted together with the disk, and then looks new. A bucket
+    // cannot.
     let has_bucket = config.ledger_place().is_some_and(Place::is_bucket);
     let is_guarded = config.cluster.found == Found::OnCommand || has_bucket || config.joins_others();
     if lacks_peers_to_rejoin(config) && voters > 1 {

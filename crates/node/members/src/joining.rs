@@ -1,6 +1,6 @@
 //! How a node joins its cluster, and how it finds out that it never can.
 //!
-//! An empty node waits until a leader adds it, unless it creates the cluster (`founding`). A
+//! An empty node waits until a leader adds it, unless it bootstraps the cluster (`founding`). A
 //! removed node that comes back is told so and stops.
 
 use std::time::Duration;
@@ -19,17 +19,18 @@ use holdfast_wire::status::{ErrorView, Problem, Reason};
 use super::messages;
 
 /// How long another node may take to answer.
-pub(super) const ASK: Duration = Duration::from_millis(1_000);
-/// The fact in a refusal that says whether the refusing node has joined its own cluster.
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// The error metadata key that says whether the refusing node has joined its own cluster.
 pub(super) const JOINED: &str = "joined";
 
 /// Whether this node has ever belonged to a working cluster: its log has an entry of an elected
-/// leader. The founding membership alone proves nothing, because each founder writes it for itself.
+/// leader. The first membership alone proves nothing, because each initial member writes it for
+/// itself.
 pub fn joined(shard: &Shard) -> bool {
     shard.group.status().last_log.is_some_and(|last| last.term > 0)
 }
 
-/// Whether this node has any part of a log, even if only the founding membership.
+/// Whether this node has any part of a log, even if only the first membership.
 pub fn has_data(shard: &Shard) -> bool {
     let status = shard.group.status();
     status.last_log.is_some() || !status.members.is_empty()
@@ -37,16 +38,16 @@ pub fn has_data(shard: &Shard) -> bool {
 
 /// Adds to the refusal for a node of another cluster whether this node has joined its own cluster.
 /// If it has, the other node stops, unless that node has joined a cluster, too.
-pub fn to_stranger(shard: &Shard, refusal: Failure) -> Failure {
+pub fn with_joined_flag(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
-        Failure::Here(problem) => (*problem).fact(JOINED, joined(shard)).into(),
+        Failure::Local(problem) => (*problem).fact(JOINED, joined(shard)).into(),
         there => there,
     }
 }
 
 /// Stops this node if a peer says that it was removed. Otherwise it would wait for a leader
 /// indefinitely.
-pub(crate) fn heed(shard: &Shard, report: &ReportReply) {
+pub(crate) fn stop_if_removed(shard: &Shard, report: &ReportReply) {
     if !report.sender_removed_by.is_empty() {
         reached!("roster.told-that-removed");
         let error = StartError::Removed {
@@ -57,10 +58,9 @@ pub(crate) fn heed(shard: &Shard, report: &ReportReply) {
     }
 }
 
-/// Asks a future member, or one that has new addresses, for its node id, cluster, data directory
-/// and location. If the address were wrong (another node, a node of another cluster, or no node),
-/// the member would never catch up.
-pub(crate) async fn introduced(
+/// Verifies the node ID and the cluster of a future member, or of one with new addresses. Returns
+/// its directory ID and location. If the address were wrong, the member would never catch up.
+pub(crate) async fn verify_new_member(
     shard: &Shard,
     node: NodeId,
     addresses: &PeerAddresses,
@@ -77,13 +77,13 @@ pub(crate) async fn introduced(
             format!("node {node} does not answer at {peer}: {why}; start it first, with this cluster's id"),
         )
     };
-    let status = match tokio::time::timeout(ASK, client.report(request)).await {
+    let status = match tokio::time::timeout(ASK_TIMEOUT, client.report(request)).await {
         Ok(Ok(reply)) => {
             let reply = reply.into_inner();
             if reply.feature_level_max < shard.group.state().feature_level {
                 return Err(too_old(node));
             }
-            not_mixed_up(&reply, addresses)?;
+            check_ports(&reply, addresses)?;
             let directory =
                 directory_in(&reply).ok_or_else(|| silent("its answer names no data directory"))?;
             return Ok((directory, messages::location_in(&reply)));
@@ -134,7 +134,7 @@ fn too_old(node: NodeId) -> Failure {
 
 /// Refuses a client or admin address with the port of another service of the node, because clients
 /// and operators would not find it. Any other port may be right: a firewall may translate it.
-fn not_mixed_up(reply: &ReportReply, addresses: &PeerAddresses) -> Result<(), Rejection> {
+fn check_ports(reply: &ReportReply, addresses: &PeerAddresses) -> Result<(), Rejection> {
     let listens = [
         ("peer", reply.peer_port),
         ("client", reply.client_port),

@@ -1,4 +1,4 @@
-//! Transfers of leadership, and the nodes that must not get it.
+//! Leadership transfers, and the choice of their target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +27,9 @@ use crate::Members;
 
 /// How long another member may take to report its state. It is at most a quarter of the time until
 /// the deadline, so that the call can still be answered.
-const REPORT: Duration = Duration::from_secs(1);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Hands leadership to another voter, if this node leads and there is one.
+/// Transfers leadership to another voter if this node leads. A failure is only logged.
 pub async fn hand_over(shard: &Shard, deadline: Instant) {
     if let Err(error) = step_down(shard, deadline).await {
         reached!("leadership.not-handed-over");
@@ -37,7 +37,7 @@ pub async fn hand_over(shard: &Shard, deadline: Instant) {
     }
 }
 
-/// Hands leadership to another voter, if this node leads.
+/// Transfers leadership to another voter, if this node leads.
 ///
 /// # Errors
 /// If no other voter has taken over.
@@ -54,12 +54,11 @@ pub async fn step_down(shard: &Shard, deadline: Instant) -> Result<(), Membershi
     Ok(())
 }
 
-/// Hands leadership to `to`. Without `to`, hands it to a voter that answers and is fit to lead, if
-/// there is one.
+/// Transfers leadership to `to`, or else to any voter that answers and is fit to lead.
 async fn transfer(shard: &Shard, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, MembershipError> {
     let avoid = match to {
         Some(_) => Vec::new(),
-        None => unwilling(shard, &shard.group.status(), deadline).await,
+        None => unfit_voters(shard, &shard.group.status(), deadline).await,
     };
     shard.group.transfer_leadership(to, &avoid, deadline).await
 }
@@ -79,7 +78,7 @@ impl OnLeader<Members> for v1::TransferLeadershipRequest {
             let status = calls.shard.group.status();
             member(&status, to)?;
             may_vote(&roster::location(&calls.shard, to)?, to, "node_id")?;
-            not_draining(&calls.shard, &status, to, call.deadline.at()).await?;
+            require_not_draining(&calls.shard, &status, to, call.deadline.at()).await?;
         }
         let handed = transfer(&calls.shard, to, call.deadline.at()).await;
         let leader_node_id = handed.map_err(|error| refused_member(&calls.shard, error, to))?;
@@ -98,7 +97,7 @@ impl OnLeader<Members> for v1::TransferLeadershipRequest {
 
 /// Refuses to transfer leadership to a draining node. If the node does not answer, consensus
 /// refuses the transfer.
-async fn not_draining(
+async fn require_not_draining(
     shard: &Shard,
     status: &GroupStatus,
     node: NodeId,
@@ -122,7 +121,7 @@ async fn not_draining(
 
 /// Refuses to drain this node if it is the last one that clients can use: all other voters that
 /// answer are draining.
-pub async fn not_the_last(shard: &Shard, deadline: Instant) -> Result<(), Failure> {
+pub async fn require_other_serving_voter(shard: &Shard, deadline: Instant) -> Result<(), Failure> {
     let others = other_voters(shard, &shard.group.status(), deadline).await;
     if others
         .iter()
@@ -149,7 +148,7 @@ pub async fn not_the_last(shard: &Shard, deadline: Instant) -> Result<(), Failur
 }
 
 /// The other voters that are not fit to lead, or do not answer.
-async fn unwilling(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
+async fn unfit_voters(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Vec<NodeId> {
     let others = other_voters(shard, status, deadline).await;
     others
         .into_iter()
@@ -158,7 +157,7 @@ async fn unwilling(shard: &Shard, status: &GroupStatus, deadline: Instant) -> Ve
         .collect()
 }
 
-/// The other voters, and their reports. `None`: it does not answer.
+/// The other voters and their reports. `None`: that voter did not answer.
 pub(super) async fn other_voters(
     shard: &Shard,
     status: &GroupStatus,
@@ -185,7 +184,7 @@ pub(super) async fn report(
         ..ReportRequest::default()
     };
     let mut client = shard.node.peers.client(&member.addresses.peer).ok()?;
-    let limit = REPORT.min(deadline.saturating_duration_since(Instant::now()) / 4);
+    let limit = REPORT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 4);
     let answer = tokio::time::timeout(limit, client.report(request)).await;
     Some(answer.ok()?.ok()?.into_inner())
 }

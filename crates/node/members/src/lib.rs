@@ -1,16 +1,16 @@
-//! The members of the cluster.
+//! Cluster membership.
 //!
-//! `founding` creates the cluster, after `founders` has asked the other nodes.
+//! `founding` bootstraps the cluster, after `founders` has asked the other initial members.
 //!
-//! `joining` makes a node a member, and `roster` remembers the ids of all that ever were. Operators
-//! make `changes` of the members, move the `leadership` and finish an `upgrade`. The leader makes
-//! the same changes by itself for `spares`, and for nodes that began again because their data was
-//! damaged (`rebuilding`). `comparison` asks the others about their clocks, disks and states, and
-//! `replicas` judges the states. `numbering` gives a node with an empty disk a new id, `applying`
-//! has it added without an operator, and `zones` keeps the leader in a preferred zone.
-//! `contacts` knows who can call whom, and `removal` reaches nodes that have missed theirs.
+//! `joining` makes a node a member, and `roster` remembers the IDs of all past and present members.
+//! Operators make membership `changes`, transfer `leadership` and finalize an `upgrade`. The leader
+//! makes the same changes automatically for standby nodes (`spares`), and for nodes that restart
+//! empty after data damage (`rebuilding`). `comparison` polls the other members for their clocks,
+//! disks and state digests, and `replicas` detects divergence from the digests. `numbering` gives a
+//! node with an empty disk a new ID, and `applying` has it added without an operator. `zones`
+//! keeps the leader in a preferred zone. `contacts` tracks which members can reach each other, and
+//! `removal` informs nodes that have missed their own removal.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod applying;
 mod changes;
@@ -45,28 +45,30 @@ use parking_lot::Mutex;
 
 use self::contacts::Contacts;
 use self::rebuilding::Rebuilding;
-use self::replicas::Differing;
+use self::replicas::Divergences;
 use self::zones::Tenure;
 
 /// What this node has learned about the other members.
 pub struct Members {
     pub(crate) node: Arc<Node>,
     pub(crate) shard: Arc<Shard>,
-    /// The nodes that began again because their data was damaged.
+    /// The nodes that restarted empty because their data was damaged.
     pub rebuilding: Rebuilding,
+    /// Which members can reach each other, as they last reported.
     pub contacts: Contacts,
     writer: Arc<Writer>,
     calls: Arc<Calls>,
     /// The members whose state differs from this node's.
-    differing: Differing,
-    /// Why this node did not create the cluster when it last tried.
+    differing: Divergences,
+    /// Why this node's last attempt to bootstrap the cluster did not proceed.
     founding_obstacle: Mutex<Option<String>>,
-    /// Where the other members have last said that they run.
+    /// The zone and region that each other member last reported.
     reported_locations: Mutex<BTreeMap<NodeId, Location>>,
     tenure: Tenure,
 }
 
 impl Members {
+    /// Creates the state of a node that has not heard from any member yet.
     pub fn new(calls: &Arc<Calls>) -> Self {
         Members {
             node: calls.node.clone(),
@@ -75,7 +77,7 @@ impl Members {
             contacts: Contacts::default(),
             writer: calls.writer.clone(),
             calls: calls.clone(),
-            differing: Differing::default(),
+            differing: Divergences::default(),
             founding_obstacle: Mutex::default(),
             reported_locations: Mutex::default(),
             tenure: Tenure::default(),

@@ -1,4 +1,4 @@
-//! The members as the API describes them.
+//! Converts members and their locations to and from API messages.
 
 use holdfast_consensus::{GroupStatus, MemberRole, PeerAddresses};
 use holdfast_types::Location;
@@ -44,7 +44,7 @@ pub(crate) fn from_message(addresses: v1::MemberAddresses) -> PeerAddresses {
     }
 }
 
-/// A location as the API's message. `None` if it says nothing.
+/// A location as the API's message. `None` if it is empty.
 pub fn location(location: &Location) -> Option<v1::Location> {
     (*location != Location::default()).then(|| v1::Location {
         zone: location.zone.clone(),
@@ -53,7 +53,7 @@ pub fn location(location: &Location) -> Option<v1::Location> {
     })
 }
 
-/// Where a node says that it runs.
+/// The location in a node's report.
 pub(crate) fn location_in(report: &ReportReply) -> Location {
     let location = report.location.clone().unwrap_or_default();
     Location {

@@ -1,12 +1,12 @@
-//! Which id a node starts with.
+//! Chooses the ID with which a node starts.
 //!
-//! A node whose directory is empty may have had votes and log entries, so it must not take part
-//! under its old id. Before it starts, it asks the members that its configuration names. If they
-//! remember the id and `automation.rebuild_empty` allows it, the node takes the next id of its
-//! line. `rebuilding` then puts it in the place of the node that it was.
+//! A node whose directory is empty may have lost votes and log entries, so it must not take part
+//! under its old ID. Before it starts, it asks the members that its configuration names. If they
+//! remember the ID and `automation.rebuild_empty` allows it, the node takes its next ID (the old
+//! one plus `REBUILD_STEP`). `rebuilding` then replaces the old member with it.
 //!
-//! Safety does not rest on these answers. Members refuse a used id by the name of its directory,
-//! and the node then asks again at its next start.
+//! Safety does not depend on these answers. Members recognise a reused node ID by its different
+//! directory ID and refuse it. The node then asks again at its next start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,22 +29,22 @@ use tokio::time::Instant;
 use super::{joining, leadership, roster};
 
 /// How long a majority may take to confirm an answer. It includes an election.
-const CONFIRM: Duration = Duration::from_secs(2);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
-const ASK: Duration = Duration::from_secs(5);
-/// How long a node waits for a majority, before it leaves further attempts to its supervisor.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node waits for a majority before it exits, and leaves retries to its supervisor.
+const MAJORITY_WAIT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Gives the configuration the id with which the node starts.
+/// Sets the node ID in `config` to the one with which the node must start.
 pub async fn choose(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>) -> Result<(), StartError> {
     let Some(owner) = Owner::of(engine, config.cluster_id())? else {
         return Ok(());
     };
     match owner.identity {
         Some((id, _)) if former_ids(id).contains(&config.node.id) => config.renumber(id),
-        // The directory is another node's, which consensus reports.
+        // The directory belongs to another node. `holdfast-consensus` reports that error.
         Some((id, _)) if id != config.node.id => return Ok(()),
         _ => {}
     }
@@ -67,7 +67,7 @@ pub async fn choose(config: &mut Config, engine: &dyn Engine, tls: Option<&Tls>)
     Ok(())
 }
 
-/// The id that a node without data may use. It keeps its own unless a member remembers that.
+/// The ID that a node without data may use: its configured one, unless a member knows that as used.
 async fn usable_id(
     config: &Config,
     directory: Option<Directory>,
@@ -75,9 +75,9 @@ async fn usable_id(
 ) -> Result<NodeId, StartError> {
     let (node, may_rebuild) = (config.node.id, config.automation.rebuild_empty);
     let peers = Peers::new(config.cluster_id(), node, tls.cloned(), 1 << 20);
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + MAJORITY_WAIT;
     loop {
-        match objection(config, &peers, directory).await {
+        match ask_for_objection(config, &peers, directory).await {
             None => return Ok(node),
             Some(CheckIdReply { running_at: peer, .. }) if !peer.is_empty() => {
                 return Err(StartError::IdInUse { node, peer });
@@ -88,28 +88,32 @@ async fn usable_id(
                 reached!("numbering.no-majority");
                 return Err(StartError::NoMajority { node });
             }
-            Some(_) => tokio::time::sleep(ASK_AGAIN).await,
+            Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
 }
 
-/// Stops a node that has started without an answer, once it learns that its id is used. The members
-/// may know it by a later id, and then never call it by this one.
+/// Stops a node that started without an answer once it learns that its ID was used. The members may
+/// know it by a later ID, and would then never call it.
 pub async fn ask_until_added(shard: Arc<Shard>) {
     let Node {
         config, peers, fatal, ..
     } = &*shard.node;
     while !joining::has_data(&shard) {
-        tokio::time::sleep(ASK).await;
-        let objection = objection(config, peers, Some(shard.group.directory())).await;
+        tokio::time::sleep(ASK_TIMEOUT).await;
+        let objection = ask_for_objection(config, peers, Some(shard.group.directory())).await;
         if objection.is_some_and(|answer| answer.confirmed) && !joining::has_data(&shard) {
             return fatal.report(StartError::IdUsed { node: config.node.id }.to_string());
         }
     }
 }
 
-/// Asks the members that the configuration names. `None`: none of them objects to the node's id.
-async fn objection(config: &Config, peers: &Peers, directory: Option<Directory>) -> Option<CheckIdReply> {
+/// Asks the members that the configuration names. `None`: none of them objects to the node's ID.
+async fn ask_for_objection(
+    config: &Config,
+    peers: &Peers,
+    directory: Option<Directory>,
+) -> Option<CheckIdReply> {
     let founders = config.cluster.initial_members.iter();
     let founders = founders.filter(|_| config.automation.rebuild_empty);
     let seeds: BTreeSet<&String> = founders
@@ -126,7 +130,7 @@ async fn objection(config: &Config, peers: &Peers, directory: Option<Directory>)
             directory: directory.map(Vec::from).unwrap_or_default().into(),
         };
         asked.push(async move {
-            let reply = tokio::time::timeout(ASK, client.check_id(request)).await;
+            let reply = tokio::time::timeout(ASK_TIMEOUT, client.check_id(request)).await;
             Some(reply.ok()?.ok()?.into_inner())
         });
     }
@@ -135,13 +139,14 @@ async fn objection(config: &Config, peers: &Peers, directory: Option<Directory>)
     best.filter(|answer| answer.node_id != config.node.id)
 }
 
-/// Answers a node without data that wants to start as `node`, with this directory.
+/// Answers CheckId: which ID an empty node may use that wants to start as `node` with this
+/// directory.
 pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdReply {
     let group = &shard.group;
-    let confirmed = shard.is_member() && group.read_barrier(Instant::now() + CONFIRM).await.is_ok();
+    let confirmed = shard.is_member() && group.read_barrier(Instant::now() + CONFIRM_TIMEOUT).await.is_ok();
     let status = group.status();
     let is_member = |id: NodeId| status.members.iter().any(|member| member.id == id);
-    // A member that has not stored anything yet keeps its id, if it has kept its directory.
+    // A member that has not stored anything yet keeps its ID, if it has kept its directory.
     let is_other = |id| id != node || group.directory_of(id).is_some_and(|known| known != directory);
     let is_passed = |id: &NodeId| {
         status
@@ -155,7 +160,7 @@ pub async fn check(shard: &Shard, node: NodeId, directory: &[u8]) -> CheckIdRepl
     let used: Vec<NodeId> = line.take_while(is_used).collect();
     let mut running_at = String::new();
     for member in status.members.iter().filter(|member| used.contains(&member.id)) {
-        let report = leadership::report(shard, &status, member.id, Instant::now() + ASK).await;
+        let report = leadership::report(shard, &status, member.id, Instant::now() + ASK_TIMEOUT).await;
         if report.is_some() {
             running_at.clone_from(&member.addresses.peer);
         }

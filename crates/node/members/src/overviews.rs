@@ -1,4 +1,4 @@
-//! Asks the other members for what operators see of them.
+//! Collects the other members' overviews, for the console and `holdfast top`.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use holdfast_wire::v1;
 use tonic::Code;
 
 /// How long another member may take to respond.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The overviews of the other members. That of a member which does not respond has only an error.
+/// The overviews of the other members. For a member that does not respond, it has only an error.
 pub async fn of_others(shard: &Shard, deadline: Deadline, with_history: bool) -> Vec<v1::NodeOverview> {
-    let patience = deadline.for_hop().min(PATIENCE);
+    let patience = deadline.for_hop().min(RESPONSE_TIMEOUT);
     let me = shard.node.id();
     let others = shard.group.members().into_iter().filter(|(id, _)| *id != me);
     let asking = others.map(|(id, addresses)| ask(shard, id, addresses, patience, with_history));

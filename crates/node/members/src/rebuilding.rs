@@ -1,13 +1,13 @@
-//! Brings nodes back that were rebuilt after their data was damaged or lost.
+//! Reintegrates nodes that were rebuilt after their data was damaged or lost.
 //!
 //! Such a node may have lost votes and log entries that the other members rely on, so it must not
-//! vote under its old id again. `holdfast serve` starts it without data and under a new id, at its
-//! old addresses. Members that still call the old node there learn the new id from the refusal. The
+//! vote under its old ID again. `holdfast serve` starts it without data and under a new ID, at its
+//! old addresses. Members that still call the old node there learn the new ID from the refusal. The
 //! leader then adds the new node as a learner. Once this has caught up, it gets the vote of the old
 //! node, which is removed.
 //!
-//! The leader makes the same changes as an operator would, with the same checks. It brings back one
-//! node at a time.
+//! The leader makes the same changes as an operator would, with the same checks. It reintegrates
+//! one node at a time.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,14 +27,14 @@ use holdfast_wire::v1;
 use parking_lot::{Mutex, MutexGuard};
 use tonic::Status;
 
-use crate::changes::take_in_rebuilt;
+use crate::changes::add_rebuilt;
 use crate::{Members, spares};
 
-/// How long a change may take.
-const CHANGE: Duration = Duration::from_secs(60);
+/// The timeout of a membership change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a change was refused.
-const REFUSED: Duration = Duration::from_secs(10);
-/// The fact in a refusal that lists the ids that the refusing node had before it was rebuilt.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
+/// The error metadata key with the IDs that the refusing node had before it was rebuilt.
 const FORMER_IDS: &str = "former_node_ids";
 /// The reason that is logged for the changes.
 const WHY: &str = "its data was damaged or lost, and it was rebuilt";
@@ -42,7 +42,7 @@ const WHY: &str = "its data was damaged or lost, and it was rebuilt";
 /// The damaged data that a node has kept since it was rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DamagedData {
-    /// Its directory.
+    /// The directory to which the damaged data was moved.
     pub directory: PathBuf,
     /// Its size, bytes.
     pub bytes: u64,
@@ -51,15 +51,15 @@ pub struct DamagedData {
 /// What this node knows about nodes that were rebuilt, itself included.
 #[derive(Debug, Default)]
 pub struct Rebuilding {
-    /// The ids that this node had before it was rebuilt, the last one at the end.
+    /// The IDs that this node had before it was rebuilt, oldest first.
     former_ids: OnceLock<Vec<NodeId>>,
     damaged_data: Mutex<Option<DamagedData>>,
-    /// Members that were rebuilt, and the ids that they have now.
+    /// Members that were rebuilt, and the IDs that they have now.
     rebuilt: Mutex<BTreeMap<NodeId, NodeId>>,
 }
 
 impl Rebuilding {
-    /// Notes that this node was rebuilt. Only the first call has an effect.
+    /// Records that this node was rebuilt. Only the first call has an effect.
     pub fn was(&self, former_ids: Vec<NodeId>) {
         drop(self.former_ids.set(former_ids));
     }
@@ -74,7 +74,8 @@ impl Rebuilding {
         lock(&self.damaged_data).as_ref().map_or(0, |data| data.bytes)
     }
 
-    /// Notes how a call for `member` ended: a node that was rebuilt refuses it.
+    /// Records from the result of a call to `member` whether it was rebuilt. A rebuilt node refuses
+    /// the call, and names its new ID.
     pub(crate) fn note(&self, member: NodeId, refusal: Option<&Status>) {
         let mut rebuilt = lock(&self.rebuilt);
         match refusal.and_then(|refusal| new_id(refusal, member)) {
@@ -88,10 +89,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }
 
-/// Adds the former ids of this node, if it was rebuilt, to the refusal of a call for another node.
+/// Adds the former IDs of this node, if it was rebuilt, to the refusal of a call for another node.
 pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
     match (members.rebuilding.former_ids.get(), refusal) {
-        (Some(former), Failure::Here(problem)) => {
+        (Some(former), Failure::Local(problem)) => {
             let former: Vec<String> = former.iter().map(ToString::to_string).collect();
             (*problem).fact(FORMER_IDS, former.join(",")).into()
         }
@@ -99,7 +100,8 @@ pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
     }
 }
 
-/// The present id of the node that refused a call for `member`, if it was that member before.
+/// The current ID of the node that refused a call for `member`, if `member` is one of its former
+/// IDs.
 fn new_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
     let view = ErrorView::of(refusal)?;
     let mut former = view.metadata.get(FORMER_IDS)?.split(',');
@@ -109,9 +111,9 @@ fn new_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
     view.metadata.get(NODE_ID)?.parse().ok()
 }
 
-/// A change of the members.
+/// The next membership change that reintegrates a rebuilt node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     /// Adds `new` as a learner, at the addresses of `old`.
     TakeIn { old: NodeId, new: NodeId },
     /// Gives `new` the vote of `old`.
@@ -120,25 +122,25 @@ enum Step {
     Remove(NodeId),
 }
 
-/// Makes the next change that brings a rebuilt node back. A duty of the leader.
-pub async fn bring_back(members: &Members) -> Result<(), Failure> {
+/// Makes the next membership change for a rebuilt node. The leader calls this periodically.
+pub async fn reintegrate(members: &Members) -> Result<(), Failure> {
     let status = members.shard.group.status();
     let rebuilt = lock(&members.rebuilding.rebuilt).clone();
     let Some(step) = next(&status, &rebuilt) else {
         return Ok(());
     };
-    if let Err(failure) = take(&members.calls, &status, step).await {
+    if let Err(failure) = execute(&members.calls, &status, step).await {
         let refusal = failure.clone().for_node();
         let why = refusal.message();
         tracing::warn!(?step, why, "a node that was rebuilt cannot be brought back yet");
-        tokio::time::sleep(REFUSED).await;
+        tokio::time::sleep(REFUSAL_BACKOFF).await;
         return Err(failure);
     }
     Ok(())
 }
 
-/// The change that is due. `rebuilt`: the members that were rebuilt, and their present ids.
-fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Step> {
+/// The next change, if any is due. `rebuilt` maps old member IDs to their current IDs.
+fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<MembershipStep> {
     if status.membership_changing() || !status.membership_committed {
         return None;
     }
@@ -147,34 +149,36 @@ fn next(status: &GroupStatus, rebuilt: &BTreeMap<NodeId, NodeId>) -> Option<Step
         .iter()
         .filter_map(|(old, new)| Some((member(*old)?, *new)))
         .collect();
-    // A node that lost its data again while it caught up has two former selves at its address.
+    // A node that lost its data again while catching up has two former IDs at its address.
     let has_twin = |new: NodeId| pairs.iter().filter(|(_, other)| *other == new).count() > 1;
     let mut outdated = pairs
         .iter()
         .filter(|(old, new)| old.role == MemberRole::Learner && has_twin(*new));
     if let Some((old, _)) = outdated.next() {
-        return Some(Step::Remove(old.id));
+        return Some(MembershipStep::Remove(old.id));
     }
-    // One node after the other: the next one is added once this one has replaced its former self.
+    // One node at a time: the next one is added once this one has replaced its former ID.
     let begun = pairs.iter().find(|(_, new)| member(*new).is_some());
     let (old, new) = *begun.or(pairs.first())?;
     match member(new) {
-        None => Some(Step::TakeIn { old: old.id, new }),
-        Some(_) if old.role == MemberRole::Learner => Some(Step::Remove(old.id)),
+        None => Some(MembershipStep::TakeIn { old: old.id, new }),
+        Some(_) if old.role == MemberRole::Learner => Some(MembershipStep::Remove(old.id)),
         Some(found) if found.role == MemberRole::Voter || spares::is_ready(status, found) => {
-            Some(Step::Replace { old: old.id, new })
+            Some(MembershipStep::Replace { old: old.id, new })
         }
         Some(_) => None,
     }
 }
 
-/// Carries out a change as if an operator had requested it.
-async fn take(calls: &Calls, status: &GroupStatus, step: Step) -> Result<(), Failure> {
-    let call = Call::of_the_cluster(CHANGE);
+/// Executes a change as if an operator had requested it.
+async fn execute(calls: &Calls, status: &GroupStatus, step: MembershipStep) -> Result<(), Failure> {
+    let call = Call::of_the_cluster(CHANGE_TIMEOUT);
     match step {
-        Step::TakeIn { old, new } => Box::pin(take_in_rebuilt(&calls.writer, &call, (old, new), WHY)).await,
-        Step::Replace { old, new } => spares::replace(calls, &call, status, (old, new), WHY).await,
-        Step::Remove(node_id) => {
+        MembershipStep::TakeIn { old, new } => {
+            Box::pin(add_rebuilt(&calls.writer, &call, (old, new), WHY)).await
+        }
+        MembershipStep::Replace { old, new } => spares::replace(calls, &call, status, (old, new), WHY).await,
+        MembershipStep::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {
                 node_id,
                 expected_membership_id: status.membership_id.clone(),
@@ -245,18 +249,18 @@ mod tests {
         ];
         let next = |members: &[MemberStatus]| next(&status(members.to_vec()), &rebuilt);
         assert_eq!(next(&members[..2]), None, "node 3 was removed");
-        assert_eq!(next(&members), Some(Step::TakeIn { old: 3, new: 13 }));
+        assert_eq!(next(&members), Some(MembershipStep::TakeIn { old: 3, new: 13 }));
 
         let mut new = member(13, Learner, Some(0));
         new.matched = Some(10);
         members.push(new);
         assert_eq!(next(&members), None, "it is catching up");
         members[3] = member(13, Learner, Some(0));
-        assert_eq!(next(&members), Some(Step::Replace { old: 3, new: 13 }));
+        assert_eq!(next(&members), Some(MembershipStep::Replace { old: 3, new: 13 }));
 
-        // A spare was rebuilt, and remains one.
+        // A rebuilt standby remains a standby.
         members[2] = member(3, Learner, None);
-        assert_eq!(next(&members), Some(Step::Remove(3)));
+        assert_eq!(next(&members), Some(MembershipStep::Remove(3)));
     }
 
     #[test]
@@ -264,7 +268,7 @@ mod tests {
         let mut members: Vec<_> = (1..=3).map(|id| member(id, MemberRole::Voter, None)).collect();
         members.push(member(13, MemberRole::Learner, None));
         let step = next(&status(members), &BTreeMap::from([(3, 23), (13, 23)]));
-        assert_eq!(step, Some(Step::Remove(13)));
+        assert_eq!(step, Some(MembershipStep::Remove(13)));
     }
 
     #[test]
@@ -278,6 +282,6 @@ mod tests {
         // Node 13 has replaced node 3.
         members.remove(2);
         let step = next(&status(members), &rebuilt);
-        assert_eq!(step, Some(Step::TakeIn { old: 2, new: 12 }));
+        assert_eq!(step, Some(MembershipStep::TakeIn { old: 2, new: 12 }));
     }
 }

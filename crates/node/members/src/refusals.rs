@@ -1,4 +1,4 @@
-//! Why a change of the members or of the leader is refused, as the caller learns it.
+//! Converts refused membership changes and leadership transfers into errors for the caller.
 
 use holdfast_consensus::{GroupStatus, MembershipError};
 use holdfast_node_base::failure::Failure;
@@ -16,8 +16,7 @@ pub(crate) fn member(status: &GroupStatus, node: NodeId) -> Result<(), Failure> 
     ))
 }
 
-/// The failure for a refused change. `otherwise`: the reason for a refusal that has no reason of
-/// its own.
+/// The failure for a refused change. `otherwise` is the reason for a generic refusal.
 pub(crate) fn refused(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
     match error {
         MembershipError::NotLeader { .. } => shard.not_leader(),

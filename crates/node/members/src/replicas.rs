@@ -1,19 +1,19 @@
-//! Compares the states of the replicas.
+//! Detects replica divergence by comparing state digests.
 //!
 //! All members apply the same entries by the same rules, so their states have the same digest after
 //! the same entry. If two digests differ, one of the replicas is damaged, for example by faulty
 //! memory. Checksums do not reveal that.
 //!
-//! A node that differs from a voter has a *dispute* with it, and is a *suspect* until a majority of
-//! the voters has judged. A suspect serves nothing and does not stand for election, also after a
-//! restart. A majority judges by having one and the same digest after the disputed entry:
+//! A node whose digest differs from a voter's has a *dispute* with it, and is a *suspect* until a
+//! majority of the voters decides. A suspect serves nothing and does not stand for election, also
+//! after a restart. A majority decides by having the same digest after the disputed entry:
 //!
 //! - If the suspect has that digest, it serves again.
 //! - If it has another one, it stops, and its data directory does not open again.
 //!
-//! Usually all voters answer, and the first comparison judges. A voter that was down has not
-//! reached the disputed entry, and there may be no leader to bring it there. The suspect then has
-//! it rehearse the entries that it lacks.
+//! Usually all voters answer, and the first comparison decides. A voter that was down has not
+//! reached the disputed entry, and there may be no leader to bring it there. The suspect then asks
+//! it to *rehearse* the missing entries: to compute their digest without storing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,28 +37,28 @@ pub(crate) struct Replica {
     pub(crate) digests: Vec<StateDigest>,
 }
 
-/// What the comparisons of this process have found.
+/// The divergences that this process has found.
 #[derive(Debug, Default)]
-pub(crate) struct Differing(Mutex<Found>);
+pub(crate) struct Divergences(Mutex<Found>);
 
 #[derive(Debug, Default)]
 struct Found {
     /// The members whose state differed from this node's in the last comparison.
     nodes: BTreeSet<NodeId>,
-    /// The members against which a majority has confirmed this node. They differ until they stop,
-    /// which is no reason for another dispute.
+    /// The members that a majority has decided against. They differ until they stop, which must not
+    /// start another dispute.
     overruled: BTreeSet<NodeId>,
-    /// The voters that cannot judge, because they lack entries that this node no longer has.
+    /// The voters that cannot decide, because they lack entries that this node has already purged.
     too_far_behind: BTreeSet<NodeId>,
 }
 
-impl Differing {
+impl Divergences {
     fn lock(&self) -> MutexGuard<'_, Found> {
         self.0.lock()
     }
 }
 
-/// The voters. There are two sets of them while they change.
+/// The voter sets. There are two during joint consensus.
 struct Voters(Vec<Vec<NodeId>>);
 
 impl Voters {
@@ -79,13 +79,14 @@ struct Comparison {
     differing: Disputes,
     /// The members that had the same state, with the last entry after which that is known.
     agreeing: BTreeMap<NodeId, u64>,
-    /// A log index after which a majority of the voters have the same state, but not this node.
+    /// A log index at which a majority of the voters agree on a state that differs from this
+    /// node's.
     outvoted_at: Option<u64>,
 }
 
 impl Comparison {
-    /// Whether a member had this node's state after all disputed entries. That it had it earlier
-    /// says nothing, because the other side of a dispute had it then, too.
+    /// Whether a member had this node's state after all disputed entries. Agreement before them
+    /// proves nothing, because the other side of the dispute agreed then, too.
     fn is_backed_by(&self, node: NodeId, disputes: &Disputes) -> bool {
         self.agreeing.get(&node) >= disputes.values().max()
     }
@@ -95,14 +96,14 @@ impl Comparison {
     }
 }
 
-/// Ends the doubts about this node's state if another member has had the same one. Readers wait for
-/// that, so it is done with each answer, without waiting for those of slower members.
+/// Marks this node's state as confirmed if another member had the same digest. Readers wait for
+/// that, so it is done for each report, without waiting for slower members.
 pub(crate) fn confirm_by(shard: &Shard, other: &Replica) {
     let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
         shard.group.confirm_state(index);
     } else if other.digests.is_empty() && other.applied > 0 && shard.group.is_state_confirmed() {
-        // Release 0.1.0 reports no digests. The archive of the log must not wait for its upgrade.
+        // Release 0.1.0 reports no digests. Log archiving must not wait for that member's upgrade.
         shard.group.confirm_state(shard.group.applied_index());
     }
 }
@@ -124,13 +125,13 @@ pub(crate) async fn compare(members: &Members, mut others: Vec<Replica>, voter_s
     if judge(members, &found, &voters).await {
         return;
     }
-    let reached = hear_witnesses(members, &found, &mut others, &voters).await;
+    let reached = collect_evidence(members, &found, &mut others, &voters).await;
     let mut found = compared(&others);
     found.agreeing.extend(reached);
     judge(members, &found, &voters).await;
 }
 
-/// Draws the conclusion from a comparison. Returns false if this node needs more evidence.
+/// Acts on a comparison. Returns `false` if this node needs more evidence.
 async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
     if let Some(index) = found.outvoted_at {
         reached!("replicas.outvoted");
@@ -171,7 +172,7 @@ async fn judge(members: &Members, found: &Comparison, voters: &Voters) -> bool {
 /// Gets evidence from the voters that have no digest in common with this node after the disputed
 /// entries. The digests of voters that are behind are added to `others`. Returns the voters that
 /// are ahead with a state that this node's log leads to, and their log indexes.
-async fn hear_witnesses(
+async fn collect_evidence(
     members: &Members,
     found: &Comparison,
     others: &mut [Replica],
@@ -230,12 +231,13 @@ pub fn conditions(members: &Members) -> Vec<Condition> {
     nodes.into_iter().map(about).collect()
 }
 
-/// Whether another node's digest shows that its state differs from this node's, which is news.
-pub fn is_news(members: &Members, node: NodeId, reported: StateDigest) -> bool {
+/// Whether another node's digest reveals a divergence that this node did not know about.
+pub fn is_new_divergence(members: &Members, node: NodeId, reported: StateDigest) -> bool {
     let own = members.shard.group.digest_after(reported.index);
     own.is_some_and(|own| own != reported.digest) && !members.differing.lock().nodes.contains(&node)
 }
 
+/// Converts a digest to its message for other nodes.
 pub fn to_message(digest: StateDigest) -> internal::StateDigest {
     internal::StateDigest {
         index: digest.index,
@@ -243,7 +245,7 @@ pub fn to_message(digest: StateDigest) -> internal::StateDigest {
     }
 }
 
-/// `None`: the message is malformed.
+/// Parses a digest from another node. `None`: the message is malformed.
 pub fn from_message(message: &internal::StateDigest) -> Option<StateDigest> {
     let digest = message.digest[..].try_into().ok()?;
     let index = message.index;

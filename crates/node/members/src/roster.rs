@@ -1,12 +1,12 @@
-//! Node ids are never reused.
+//! The record of all node IDs that were ever used, so that none is reused.
 //!
-//! If a node loses its log and votes again under its old id, it can undo what a quorum agreed on
+//! If a node loses its log and votes again under its old ID, it can undo what a quorum agreed on
 //! (Alagappan et al., *Protocol-Aware Recovery for Consensus-Based Storage*, FAST'18). So the
-//! cluster remembers, in replicated rows, which ids have held a part of the log and which were
-//! removed. A removed id cannot be added again. `founders` refuses an empty node whose id has been
+//! cluster remembers, in replicated rows, which IDs have held a part of the log and which were
+//! removed. A removed ID cannot be added again. `founders` refuses an empty node whose ID has been
 //! used.
 //!
-//! The rows also say where each node runs. That is not in Raft's membership, because earlier
+//! The rows also say each node's zone and region. That is not in Raft's membership, because earlier
 //! releases could not read it there.
 
 use holdfast_machine::Expect;
@@ -21,19 +21,19 @@ use holdfast_wire::status::Reason;
 
 use super::Members;
 
-/// Whether a node id has held a part of the log or was removed, as far as this node has applied the
+/// Whether a node ID has held a part of the log or was removed, as far as this node has applied the
 /// log.
 pub fn used(shard: &Shard, node: NodeId) -> bool {
     is_remembered(shard, node, |member| member.joined || member.retired)
 }
 
-/// Whether a node id was removed, or is about to be, as far as this node has applied the log.
+/// Whether a node ID was removed, or is about to be, as far as this node has applied the log.
 pub(crate) fn is_retired(shard: &Shard, node: NodeId) -> bool {
     is_remembered(shard, node, |member| member.retired)
 }
 
-/// Whether the rows are certainly about this cluster. After `holdfast recover`, the only member has
-/// those of the old cluster until it has applied its log.
+/// Whether the roster rows certainly belong to this cluster. After `holdfast recover`, the only
+/// member has the old cluster's rows until it has applied its log.
 fn is_of_this_cluster(shard: &Shard) -> bool {
     let status = shard.group.status();
     status.recovered || status.members.len() > 1
@@ -52,8 +52,8 @@ fn is_remembered(shard: &Shard, node: NodeId, so: fn(&Member) -> bool) -> bool {
     }
 }
 
-/// Refuses a removed node id.
-pub(crate) fn free(shard: &Shard, node: NodeId) -> Result<(), Failure> {
+/// Refuses a removed node ID.
+pub(crate) fn require_not_removed(shard: &Shard, node: NodeId) -> Result<(), Failure> {
     let found =
         row::read(&*shard.group.view(), node).map_err(|error| shard.stop_on_unreadable_row(&error))?;
     match found {
@@ -70,7 +70,7 @@ pub(crate) fn free(shard: &Shard, node: NodeId) -> Result<(), Failure> {
     }
 }
 
-/// Changes the record of a node id. On the leader only.
+/// Changes the record of a node ID. On the leader only.
 pub(crate) async fn remember(
     writer: &Writer,
     node: NodeId,
@@ -92,8 +92,8 @@ pub(crate) async fn remember(
     changed.await.map(drop)
 }
 
-/// Records every member that is known to hold a part of the log, and where it runs. A duty of the
-/// leader.
+/// Records every member that is known to hold a part of the log, with its location. The leader
+/// calls this periodically.
 pub async fn keep(members: &Members) -> Result<(), Failure> {
     let (writer, me) = (&members.writer, members.node.id());
     let mut locations = members.reported_locations.lock().clone();
@@ -113,17 +113,17 @@ pub async fn keep(members: &Members) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where a node runs, as far as this node has applied the log.
+/// A node's zone and region, as far as this node has applied the log.
 pub fn location(shard: &Shard, node: NodeId) -> Result<Location, Failure> {
     let found = shard.look(|view| row::read(view, node))?;
     Ok(found.map(|found| found.value.location).unwrap_or_default())
 }
 
-/// Tells consensus where the members run, and a node that is about to become one.
+/// Passes the locations of all members, and of the node `joining`, to the Raft group.
 pub fn load_locations(shard: &Shard, joining: Option<NodeId>) {
     let nodes = shard.group.members().into_keys().chain(joining);
     let locations = nodes.map(|node| Ok((node, location(shard, node)?)));
-    // After a failure, the node stops.
+    // A read error has already stopped the node.
     if let Ok(locations) = locations.collect::<Result<_, Failure>>() {
         shard.group.set_locations(locations);
     }
@@ -132,7 +132,7 @@ pub fn load_locations(shard: &Shard, joining: Option<NodeId>) {
 /// The committed membership that no longer includes a removed node; empty if the node was not
 /// removed.
 ///
-/// An id is marked as retired before its removal is proposed. So the mark alone is not enough: a
+/// An ID is marked as retired before its removal is proposed. So the mark alone is not enough: a
 /// committed membership must be without the node.
 pub fn removed_by(shard: &Shard, node: NodeId) -> String {
     let retired = is_retired(shard, node);

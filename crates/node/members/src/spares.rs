@@ -1,13 +1,13 @@
-//! Gives votes to learners without an operator, if the settings in `[automation]` allow it.
+//! Promotes standby learners (*spares*) automatically, if the settings in `[automation]` allow it.
 //!
 //! - While there are fewer than `voters` voters, a learner that has caught up gets a vote.
 //! - A voter that has not responded for `replace_after_s` is replaced by a learner that has caught
 //!   up. That includes a damaged node, because it stops by itself.
 //!
-//! Learners that are not needed for this are spares, unless they are read replicas. A voter is
-//! replaced from its own zone if possible. Otherwise the zone with the fewest voters comes first.
-//! The leader carries out the same requests that an operator would send, with the same checks: the
-//! voters change only while a majority of them, before and after the change, stores new entries.
+//! Every other learner is a standby, unless it is a read replica. A voter is replaced from its own
+//! zone if possible. Otherwise the zone with the fewest voters comes first. The leader executes the
+//! same requests that an operator would send, with the same checks: the voters change only while a
+//! majority of them, before and after the change, stores new entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,27 +26,27 @@ use tokio::time::Instant;
 
 use super::Members;
 use super::messages::to_message;
-use super::zones::{voters, voters_beside};
+use super::zones::{voters, voters_in_zone_of};
 
-/// How often the leader looks at the members.
-const LOOK: Duration = Duration::from_secs(2);
-/// The pause after a change was refused, unless another change was the reason.
-const REFUSED: Duration = Duration::from_secs(30);
-/// How long a change may take.
-const CHANGE: Duration = Duration::from_secs(60);
-/// How many log entries a spare may be behind.
+/// How often the leader checks the members.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a change was refused, unless a concurrent change was the reason.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(30);
+/// The timeout of a membership change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many log entries a standby may be behind.
 const BEHIND_MAX: u64 = 1_000;
-/// A spare must have responded within this time.
+/// A standby must have responded within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A change of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     Promote(NodeId),
     Replace { old: NodeId, new: NodeId },
 }
 
-/// Keeps the number of voters that respond, while this node leads.
+/// Maintains the number of responsive voters while this node leads.
 pub async fn keep(calls: Arc<Calls>) {
     let automation = &calls.node.config.automation;
     if automation.voters == 0 && automation.replace_after_s == 0 {
@@ -62,16 +62,16 @@ pub async fn keep(calls: Arc<Calls>) {
         else {
             return;
         };
-        // A new leader does not know how long members were silent before its term.
+        // A new leader does not know how long members were unreachable before its term.
         let since = match leads_since {
             Some((known, since)) if known == term => since,
             _ => Instant::now(),
         };
         leads_since = Some((term, since));
-        let mut pause = LOOK;
+        let mut pause = CHECK_INTERVAL;
         let step = next(&calls.shard.group.status(), automation, since.elapsed());
         if let Some(step) = step
-            && let Err(failure) = take(&calls, step).await
+            && let Err(failure) = execute(&calls, step).await
         {
             tracing::warn!(?step, reason = ?failure.reason(), "the voters could not be changed automatically yet");
             pause = pause_after(failure.reason());
@@ -83,8 +83,8 @@ pub async fn keep(calls: Arc<Calls>) {
 /// The pause after a change that failed for this reason.
 fn pause_after(reason: Reason) -> Duration {
     match reason {
-        Reason::MembershipChanged | Reason::MembershipChangeInProgress => LOOK,
-        _ => REFUSED,
+        Reason::MembershipChanged | Reason::MembershipChangeInProgress => CHECK_INTERVAL,
+        _ => REFUSAL_BACKOFF,
     }
 }
 
@@ -102,9 +102,9 @@ pub(super) fn has_caught_up(status: &GroupStatus, member: &MemberStatus) -> bool
         && member.last_heard_ms.is_some_and(responds)
 }
 
-/// Whether this node is about to get a vote: that of a voter whose address it has taken, or one
-/// that is missing for `automation.voters`. The leader's setting counts. With its own, a node could
-/// hold up the rolling update that brings the setting to the leader.
+/// Whether this node is about to be promoted: to replace a voter whose address it has taken over,
+/// or to reach `automation.voters`. The leader's setting counts. With its own setting, a node could
+/// block the rolling update that brings the setting to the leader.
 pub fn awaits_vote(members: &Members) -> bool {
     let status = members.shard.group.status();
     let wanted = status
@@ -124,19 +124,19 @@ fn is_vote_due(status: &GroupStatus, voters_wanted: u64) -> bool {
         .any(|set| (set.len() as u64) < voters_wanted || set.iter().any(|id| address(id) == address(me)))
 }
 
-/// The best spare that is ready, to replace `old` or to be a further voter.
+/// The best standby that is ready, to replace `old` or to be an additional voter.
 fn spare(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<NodeId> {
     let ready = status.members.iter().filter(|member| is_ready(status, member));
     let best = ready.min_by_key(|spare| {
         let is_beside = old.is_some_and(|old| old.location.shares_zone(&spare.location));
         let is_far = voters(status).all(|voter| voter.location.is_far_from(&spare.location));
-        (!is_beside, is_far, voters_beside(status, spare))
+        (!is_beside, is_far, voters_in_zone_of(status, spare))
     });
     best.map(|spare| spare.id)
 }
 
-/// The change that is due. `leading`: how long this node has led.
-fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration) -> Option<Step> {
+/// The next change, if any is due. `leading` is how long this node has led.
+fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration) -> Option<MembershipStep> {
     if status.membership_changing() || !status.membership_committed {
         return None;
     }
@@ -149,21 +149,23 @@ fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration)
     if !patience.is_zero()
         && let Some(dead) = voters(status).find(is_dead)
     {
-        return Some(Step::Replace {
+        return Some(MembershipStep::Replace {
             old: dead.id,
             new: spare(status, Some(dead))?,
         });
     }
     let is_short = (voters(status).count() as u64) < automation.voters;
-    spare(status, None).filter(|_| is_short).map(Step::Promote)
+    spare(status, None)
+        .filter(|_| is_short)
+        .map(MembershipStep::Promote)
 }
 
-/// Carries out a change as if an operator had requested it.
-async fn take(calls: &Calls, step: Step) -> Result<(), Failure> {
-    let call = Call::of_the_cluster(CHANGE);
+/// Executes a change as if an operator had requested it.
+async fn execute(calls: &Calls, step: MembershipStep) -> Result<(), Failure> {
+    let call = Call::of_the_cluster(CHANGE_TIMEOUT);
     let status = calls.shard.group.status();
     match step {
-        Step::Promote(node_id) => {
+        MembershipStep::Promote(node_id) => {
             let why = "there were fewer voters than automation.voters";
             let request = v1::PromoteMemberRequest {
                 node_id,
@@ -174,7 +176,7 @@ async fn take(calls: &Calls, step: Step) -> Result<(), Failure> {
             Box::pin(request.run(calls, &call, None)).await?;
             reached!("spares.promoted");
         }
-        Step::Replace { old, new } => {
+        MembershipStep::Replace { old, new } => {
             let why = "it had not responded for automation.replace_after_s";
             replace(calls, &call, &status, (old, new), why).await?;
             reached!("spares.took-over");
@@ -286,10 +288,10 @@ mod tests {
             ];
             next(&status(members), &settings(3, 600), leading)
         };
-        let replaced = Some(Step::Replace { old: 3, new: 4 });
+        let replaced = Some(MembershipStep::Replace { old: 3, new: 4 });
         assert_eq!(silent_for(Some(600), HOUR), replaced);
         assert_eq!(silent_for(Some(599), HOUR), None);
-        // It has not responded since this node leads.
+        // The voter has not responded since this node became the leader.
         assert_eq!(silent_for(None, HOUR), replaced);
         assert_eq!(silent_for(None, Duration::from_secs(599)), None);
     }
@@ -307,7 +309,7 @@ mod tests {
         ];
         for new in [Some(6), Some(5), Some(4), None] {
             let step = next(&status(members.clone()), &settings(3, 600), HOUR);
-            assert_eq!(step, new.map(|new| Step::Replace { old: 3, new }));
+            assert_eq!(step, new.map(|new| MembershipStep::Replace { old: 3, new }));
             members[new.unwrap_or(4) as usize - 1].location.read_replica = true;
         }
     }
@@ -324,16 +326,20 @@ mod tests {
         let next = |voters, replace_after_s| {
             next(&status(members.clone()), &settings(voters, replace_after_s), HOUR)
         };
-        assert_eq!(next(3, 0), Some(Step::Promote(4)), "node 3 does not respond");
+        assert_eq!(
+            next(3, 0),
+            Some(MembershipStep::Promote(4)),
+            "node 3 does not respond"
+        );
         assert_eq!(next(0, 600), None, "only operators give votes");
         assert_eq!(next(1, 0), None, "there are enough");
     }
 
     #[test]
     fn a_change_by_an_operator_delays_the_next_one_only_briefly() {
-        assert_eq!(pause_after(Reason::MembershipChanged), LOOK);
-        assert_eq!(pause_after(Reason::MembershipChangeInProgress), LOOK);
-        assert_eq!(pause_after(Reason::QuorumAtRisk), REFUSED);
+        assert_eq!(pause_after(Reason::MembershipChanged), CHECK_INTERVAL);
+        assert_eq!(pause_after(Reason::MembershipChangeInProgress), CHECK_INTERVAL);
+        assert_eq!(pause_after(Reason::QuorumAtRisk), REFUSAL_BACKOFF);
     }
 
     #[test]

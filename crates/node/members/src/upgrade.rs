@@ -1,4 +1,4 @@
-//! Finishing an upgrade, after which it cannot be undone.
+//! FinalizeUpgrade, after which an upgrade cannot be rolled back.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! What the leader does about zones: it moves leadership to a preferred one, and warns of voters
-//! that are badly spread.
+//! Zone awareness: the leader transfers leadership to a preferred zone, and warns if the voters are
+//! badly spread.
 //!
-//! Leadership must not move back and forth. So it moves only to a better zone, to a voter with the
-//! same preferences, and not to one that has led lately: that one had a reason to stop.
+//! Leadership must not flap. So it moves only to a better zone and to a voter with the same
+//! preferences. It does not move to a recent leader, which lost leadership for a reason.
 
 use std::time::Duration;
 
@@ -20,24 +20,25 @@ use tokio::time::Instant;
 
 use super::{Members, fitness, leadership, spares};
 
-/// How long a node leads before it hands over for its zone. That doubles with each time that it has
-/// done so within [`REMEMBERED`], because the preferred node may fail only while it leads.
+/// How long a node leads before it transfers leadership to a better zone. This doubles with each
+/// such transfer within [`BACKOFF_WINDOW`], because the preferred node may fail only while it
+/// leads.
 const LEADS_MIN: Duration = Duration::from_secs(10);
-const REMEMBERED: Duration = Duration::from_secs(3_600);
-/// How long a node runs before it gets leadership for its zone. One that keeps crashing never does.
+const BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
+/// The uptime that a node needs to get leadership for its zone. It excludes a node in a crash loop.
 const UPTIME_MIN: Duration = Duration::from_secs(15);
 /// How long a former leader does not get leadership back for its zone.
-const REST: Duration = Duration::from_secs(300);
-/// How long a transfer may take.
-const TRANSFER: Duration = Duration::from_secs(5);
+const COOLDOWN: Duration = Duration::from_secs(300);
+/// The timeout of a leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
-const FAILED: Duration = Duration::from_secs(60);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 
-/// When this node has led.
+/// This node's recent history as the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Tenure {
     last: Mutex<Option<Led>>,
-    /// When it has handed over for its zone.
+    /// When this node transferred leadership to a better zone.
     handovers: Mutex<Vec<Instant>>,
 }
 
@@ -49,7 +50,7 @@ struct Led {
 }
 
 impl Tenure {
-    /// Notes that this node leads now. Returns for how long it has.
+    /// Records that this node leads now. Returns how long it has led in this term.
     fn leads(&self, term: u64) -> Duration {
         let (mut last, until) = (self.last.lock(), Instant::now());
         let since = last.filter(|led| led.term == term).map_or(until, |led| led.since);
@@ -57,28 +58,29 @@ impl Tenure {
         until - since
     }
 
-    /// How long this node must lead before it hands over.
+    /// How long this node must lead before it transfers leadership.
     fn patience(&self) -> Duration {
         let mut handovers = self.handovers.lock();
-        handovers.retain(|at| at.elapsed() < REMEMBERED);
+        handovers.retain(|at| at.elapsed() < BACKOFF_WINDOW);
         LEADS_MIN * 2_u32.saturating_pow(handovers.len() as u32)
     }
 }
 
-/// Whether the leader may hand over to this node for its zone.
+/// Whether the leader may transfer leadership to this node because of its zone.
 pub fn is_fit_to_lead(members: &Members) -> bool {
     let (node, shard) = (&members.node, &members.shard);
     let has_rested = members
         .tenure
         .last
         .lock()
-        .is_none_or(|led| led.until.elapsed() >= REST);
+        .is_none_or(|led| led.until.elapsed() >= COOLDOWN);
     let is_well = fitness::obstacle(shard).is_none() && shard.engine.stall() == Stall::None;
     let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
     has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
 }
 
-/// Hands leadership to a voter in a better zone, if one is fit. A duty of the leader.
+/// Transfers leadership to a fit voter in a better zone, if any. The leader calls this
+/// periodically.
 pub async fn prefer(members: &Members) -> Result<(), Failure> {
     let (shard, preferred) = (&members.shard, &members.node.config.automation.leader_zones);
     if planted!("preferred-zone-ignored") {
@@ -90,7 +92,7 @@ pub async fn prefer(members: &Members) -> Result<(), Failure> {
     let status = shard.group.status();
     let own_zone = members.node.config.location().zone;
     for to in better_voters(&status, &own_zone, preferred) {
-        let deadline = Instant::now() + TRANSFER;
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let report = leadership::report(shard, &status, to, deadline).await;
         if !report.is_some_and(|report| report.fit_to_lead && report.leader_zones == *preferred) {
             continue;
@@ -103,7 +105,7 @@ pub async fn prefer(members: &Members) -> Result<(), Failure> {
             }
             Err(error) => {
                 tracing::warn!(to, %error, "leadership could not be handed over to a preferred zone");
-                tokio::time::sleep(FAILED).await;
+                tokio::time::sleep(FAILURE_BACKOFF).await;
                 return Err(Failure::new(
                     Reason::NoLeader,
                     format!("node {to} did not take over: {error}"),
@@ -137,7 +139,7 @@ pub(super) fn voters(status: &GroupStatus) -> impl Iterator<Item = &MemberStatus
 }
 
 /// The number of voters in the zone of a member.
-pub(super) fn voters_beside(status: &GroupStatus, member: &MemberStatus) -> usize {
+pub(super) fn voters_in_zone_of(status: &GroupStatus, member: &MemberStatus) -> usize {
     voters(status)
         .filter(|voter| voter.location.shares_zone(&member.location))
         .count()
@@ -149,8 +151,8 @@ pub fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition
         return None;
     }
     let (all, mut found) = (voters(status).count(), Vec::new());
-    if let Some(voter) = voters(status).max_by_key(|voter| voters_beside(status, voter))
-        && let (zone, beside) = (&voter.location.zone, voters_beside(status, voter))
+    if let Some(voter) = voters(status).max_by_key(|voter| voters_in_zone_of(status, voter))
+        && let (zone, beside) = (&voter.location.zone, voters_in_zone_of(status, voter))
         && all > 1
         && 2 * beside >= all
     {
@@ -159,7 +161,7 @@ pub fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition
              three zones"
         ));
     }
-    // The zones are recorded a moment after a cluster is created.
+    // The zones are recorded shortly after the bootstrap, so an empty zone may be any zone.
     let may_be_in = |zone: &str| voters(status).any(|voter| ["", zone].contains(&&*voter.location.zone));
     for zone in preferred.iter().filter(|zone| !may_be_in(zone)) {
         found.push(format!(

@@ -16,10 +16,10 @@ use crate::Observer;
 
 const EVENTS_MAX: usize = 50;
 
-/// What is true now, and what to say when it has ended, if anything.
+/// The sentences that are true now, each with the message for when it stops being true, if any.
 type Facts = BTreeMap<String, Option<String>>;
 
-/// What this node has noticed.
+/// The events that this node has observed.
 #[derive(Debug, Default)]
 pub(super) struct Events {
     facts: Option<Facts>,
@@ -28,7 +28,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Notes what has changed. What is true at the first call is no event.
+    /// Records an event for each fact that has changed. The facts of the first call are not events.
     pub(super) fn update(&mut self, now: Millis, facts: Facts) {
         let mut note = |message: &str| {
             self.latest.push_front(v1::NodeEvent {
@@ -83,7 +83,7 @@ pub(super) fn facts(observer: &Observer) -> Result<Facts, Failure> {
         }),
         backup.map(|backup| format!("The backup {} is complete", backup.value.name)),
     ];
-    let alarms = observer.alarms.standing().into_iter().map(|alarm| {
+    let alarms = observer.alarms.active().into_iter().map(|alarm| {
         let name = alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_");
         (
             format!("The alarm {name} was raised"),

@@ -17,8 +17,8 @@ use holdfast_wire::v1;
 
 use crate::Observer;
 
-/// The members with a gauge of their lag. A gauge stays until the process ends, so that of a former
-/// member is set, too: to NaN.
+/// The members that have a lag gauge. A gauge cannot be removed, so a former member's is set to
+/// NaN.
 #[derive(Debug, Default)]
 pub(crate) struct Gauges {
     members: BTreeSet<NodeId>,
@@ -49,7 +49,7 @@ impl Gauges {
     }
 }
 
-/// How long a working member may be silent: for longer than elections take.
+/// How long a healthy member may not respond. It is longer than elections take.
 pub(crate) fn patience_ms(node: &Node) -> u64 {
     node.config.raft.election_timeout_ms_max * 4
 }
@@ -66,7 +66,7 @@ fn leads(status: &GroupStatus) -> bool {
 }
 
 fn record_alarms(observer: &Observer) {
-    let active = observer.alarms.standing();
+    let active = observer.alarms.active();
     let kinds = (1..).map_while(|number| v1::AlarmKind::try_from(number).ok());
     for kind in kinds {
         let count = active.iter().filter(|alarm| alarm.kind() == kind).count();
@@ -99,8 +99,8 @@ fn record_queues(writer: &Writer, status: &GroupStatus) {
     }
 }
 
-/// What waits on this node: mutations for their turn, reads for a quorum, and writes to the Raft
-/// log.
+/// The lengths of this node's queues: writes for the sequencer, reads for a quorum, and writes to
+/// the Raft log.
 fn waiting(writer: &Writer, status: &GroupStatus) -> [(&'static str, u64); 3] {
     [
         ("latch", writer.waiting() as u64),
@@ -125,13 +125,13 @@ pub(crate) fn queues(writer: &Writer) -> Vec<v1::QueueStatus> {
             queue: queue.to_owned(),
             length,
             limit,
-            description: described(queue).to_owned(),
+            description: description_of(queue).to_owned(),
         })
         .collect()
 }
 
 /// A kind of work in plain words.
-fn described(queue: &'static str) -> &'static str {
+fn description_of(queue: &'static str) -> &'static str {
     match queue {
         "read" => "reads",
         "write" => "changes",

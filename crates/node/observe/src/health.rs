@@ -4,11 +4,11 @@
 //! An election is no reason to leave a node. The node keeps calls until there is a leader again,
 //! and if all nodes turned clients away, they would have nowhere to go. What counts is whether a
 //! quorum has recently confirmed a leader to this node. A leader that has lost its followers gets
-//! no such confirmation, and neither does a follower that has lost its leader. A suspect
-//! (`replicas`) has no quorum either, because no majority confirms its state.
+//! no such confirmation, and neither does a follower that has lost its leader. A replica that is
+//! suspected of divergence has no quorum either, because no majority confirms its state.
 //!
 //! No node is ready before it has caught up once. After that, a read replica stays ready when it is
-//! cut off or behind. The reads that allow old data have nowhere else to go in its region.
+//! partitioned or behind, because stale reads have no other node to go to in its region.
 //!
 //! Rolling restarts take "ready" as the permission to stop the next voter. So a node that is about
 //! to get a vote is not ready until it has it.
@@ -27,7 +27,7 @@ use holdfast_node_transport::{Health, Probe, Readiness};
 use tokio::time::Instant;
 
 use crate::Observer;
-use crate::overview::Newest;
+use crate::overview::OverviewCache;
 use crate::stragglers::BEHIND_MAX;
 
 /// A quorum is asked to confirm the leader at least this often, even if there are no reads.
@@ -45,7 +45,7 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
         Phase::Serving if shard.founded_again().is_some() => Readiness::SecondCluster,
-        // It still serves reads, but those miss all that has happened in its successor.
+        // A fenced cluster still serves reads, but they miss all writes of the restored cluster.
         Phase::Serving if shard.successor().is_some() => Readiness::Replaced,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
@@ -71,7 +71,7 @@ pub(super) fn has_caught_up(observer: &Observer) -> bool {
     observer.has_caught_up.fetch_or(is_current, Ordering::Relaxed) || is_current
 }
 
-/// Whether the state is no older than a probe and an election can make it.
+/// Whether the state is no staler than one probe interval plus an election.
 fn is_current(shard: &Shard) -> bool {
     let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
     shard.group.staleness().is_some_and(|age| age <= PROBE + election)
@@ -97,8 +97,8 @@ pub async fn keep_up_to_date(observer: Arc<Observer>, health: Health) {
         leadership.mark_unchanged();
         let is_unsure = shard.group.confirmed_leader().is_none() || !has_caught_up(&observer);
         if phase == Phase::Serving && is_unsure {
-            // The node has just started, or a quorum may be back. The regular probe runs only once
-            // a second, so a quorum is asked now.
+            // The node has just started, or a quorum may be back. Ask now, instead of waiting for
+            // the periodic probe.
             drop(shard.group.read_barrier(Instant::now() + CHECK_INTERVAL).await);
         }
         let readiness = readiness(&observer);
@@ -134,10 +134,11 @@ pub async fn keep_up_to_date(observer: Arc<Observer>, health: Health) {
 #[derive(Clone)]
 pub struct NodeProbe {
     observer: Arc<Observer>,
-    newest: Arc<Newest>,
+    newest: Arc<OverviewCache>,
 }
 
 impl NodeProbe {
+    /// A probe that reports the state of this node.
     pub fn new(observer: &Arc<Observer>) -> Self {
         NodeProbe {
             observer: observer.clone(),

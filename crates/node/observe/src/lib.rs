@@ -1,11 +1,10 @@
-//! What a node tells operators and load balancers.
+//! Observability: what a node reports to operators and load balancers.
 //!
 //! `measuring` keeps alarms and `gauges` up to date, also those about members that lag
 //! (`stragglers`). `health` tells clients whether to use this node. `status` describes it, and
 //! `overview` all members, for the console and `holdfast top`. `log_level` changes the log while
 //! the node runs. The overview also has recent `events`, and what the `process` uses.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 mod events;
 mod gauges;
@@ -37,22 +36,34 @@ use parking_lot::Mutex;
 
 use self::log_level::LogLevel;
 
-/// All parts of a node, and what an operator should know about them.
+/// Handles to all layers of a node, and the state for observing them.
 pub struct Observer {
+    /// The process and its host.
     pub node: Arc<Node>,
+    /// This node's replica.
     pub shard: Arc<Shard>,
+    /// The write path.
     pub writer: Arc<Writer>,
+    /// The load and the slow requests of recent calls.
     pub calls: Arc<Calls>,
+    /// What this node knows about the other members.
     pub members: Arc<Members>,
+    /// The running streams.
     pub streams: Arc<Streams>,
+    /// The state of scheduled backups and of the log archive.
     pub backups: Arc<Backups>,
+    /// The progress of erasures and key rotations.
     pub privacy: Arc<Privacy>,
+    /// The background tasks.
     pub duties: Duties,
-    /// How far back the logs reach, as [`logs`] has last measured it.
+    /// How far back the change log and the audit log reach, as [`logs`] last measured it.
     pub logs: Mutex<Vec<v1::LogReach>>,
+    /// The active alarms.
     pub alarms: Alarms,
+    /// The latest measurements for the overview.
     pub measured: Mutex<measuring::Measured>,
+    /// The current log level, and the means to change it.
     pub log_level: LogLevel,
-    /// Whether the state has been current at some time since the start.
+    /// Whether this replica has been up to date at some time since the start.
     pub has_caught_up: AtomicBool,
 }

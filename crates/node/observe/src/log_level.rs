@@ -1,12 +1,12 @@
-//! Which lines the process logs. The program that runs the node has installed the log, and gives
-//! the node a function that changes its level.
+//! Changes the log level at runtime. The program that runs the node owns the logger, and gives the
+//! node a function that sets its level.
 
 use holdfast_node_base::failure::Failure;
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 
-/// Changes the level of the process, or says why it cannot.
+/// Sets the log level of the process, or says why it cannot.
 type Change = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 /// The level of the log.
@@ -17,12 +17,13 @@ pub struct LogLevel {
 }
 
 struct State {
-    /// As it was given.
+    /// The current level, as the operator wrote it.
     level: String,
     change: Option<Change>,
 }
 
 impl LogLevel {
+    /// Starts at the configured level, which cannot be changed until a setter is installed.
     pub fn new(configured: &str) -> Self {
         LogLevel {
             configured: configured.to_owned(),
@@ -33,7 +34,7 @@ impl LogLevel {
         }
     }
 
-    /// From now on, the level can be changed with this function.
+    /// Installs the function that sets the level.
     pub fn changes_with(&self, change: Change) {
         self.lock().change = Some(change);
     }
@@ -47,7 +48,7 @@ impl LogLevel {
         }
     }
 
-    /// Changes the level, and returns it. `None`: to the configured one.
+    /// Sets the level, and returns it. `None` restores the configured level.
     pub fn set(&self, level: Option<String>) -> Result<String, Failure> {
         let mut state = self.lock();
         let Some(change) = &state.change else {

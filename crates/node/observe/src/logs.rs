@@ -1,5 +1,5 @@
-//! How far back the change log and the audit log really reach. Each has a limit on its size, which
-//! may delete records long before their time.
+//! Measures how far back the change log and the audit log reach. Each has a size limit, which may
+//! delete records long before their retention time.
 
 use std::time::Duration;
 
@@ -43,8 +43,9 @@ fn of_changes(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
         bytes_max = config.change_log_bytes_max.max(bytes_max);
     }
     let entries_max = input.shard.node.config.history.change_entries;
-    let has_all_entries = entries_max > 0 && input.shard.group.changes_after(floor) >= nearly(entries_max);
-    let is_full = floor > 0 && (has_all_entries || log.newest_within(nearly(bytes_max))? > floor);
+    let has_all_entries =
+        entries_max > 0 && input.shard.group.changes_after(floor) >= nearly_full(entries_max);
+    let is_full = floor > 0 && (has_all_entries || log.newest_within(nearly_full(bytes_max))? > floor);
     Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
@@ -53,12 +54,12 @@ fn of_audit(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, Engi
     let oldest = audit::oldest(&*input.view, kind)?.map(|oldest| age(input, oldest));
     metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => name.clone()).set(oldest.unwrap_or_default());
     let (days, mib) = input.shard.node.config.audit.limits(kind);
-    let is_full = !audit::expired(&*input.view, kind, Millis(0), nearly(mib << 20), 1)?.is_empty();
+    let is_full = !audit::expired(&*input.view, kind, Millis(0), nearly_full(mib << 20), 1)?.is_empty();
     Ok(oldest.map(|oldest| message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
 }
 
-/// Trimming leaves a log a little below its limit.
-fn nearly(limit: u64) -> u64 {
+/// The size from which a log counts as full. Trimming leaves it a little below its limit.
+fn nearly_full(limit: u64) -> u64 {
     limit / 10 * 9
 }
 

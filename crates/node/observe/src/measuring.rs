@@ -1,4 +1,4 @@
-//! Looks at the node once per second: its disk, its alarms and its gauges.
+//! Measures the node once per second: its disk, its alarms and its gauges.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::realms::Realms;
 use crate::stragglers::Stragglers;
 
 /// Pause between two measurements of this node.
-const MEASURE: Duration = Duration::from_secs(1);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is measured only for the overview.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub struct Measured {
 fn measure_for_overview(observer: &Observer, realms: &Realms) {
     let now = observer.node.clock.now();
     observer.calls.writers.next_second(now);
-    // A failure has stopped the node.
+    // A read error has already stopped the node.
     let Ok(facts) = events::facts(observer) else {
         return;
     };
@@ -59,7 +59,7 @@ pub async fn measure(observer: Arc<Observer>) {
         found.extend(realms.conditions(&observer.shard));
         observer.alarms.update(observer.node.clock.now(), found);
         gauges.record(&observer);
-        observer.calls.load.copy();
+        observer.calls.load.take_snapshot();
         measure_for_overview(&observer, &realms);
         let staleness = observer.shard.group.staleness();
         observer.calls.load.sample(observer.node.clock.now(), staleness);
@@ -73,7 +73,7 @@ pub async fn measure(observer: Arc<Observer>) {
         tokio::select! {
             biased;
             () = observer.node.lifecycle.reached(Phase::Stopping) => return,
-            () = tokio::time::sleep(MEASURE) => {}
+            () = tokio::time::sleep(MEASURE_INTERVAL) => {}
         }
     }
 }
@@ -113,7 +113,7 @@ fn conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Condition
     }
     found.extend(replicas::conditions(&observer.members));
     let lagging = stragglers.conditions(&observer.node, &status);
-    // A leader that has missed the end of its term would blame the healthy members.
+    // A deposed leader that has not noticed yet would report the healthy members as lagging.
     if !observer.members.contacts.has_ended(status.term) {
         found.extend(lagging);
     }

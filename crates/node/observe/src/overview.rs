@@ -1,5 +1,5 @@
-//! What operators see of the cluster at one moment: every member's status, load and slow requests.
-//! The console and `holdfast top` show it.
+//! The cluster overview: every member's status, load and slow requests. The console and
+//! `holdfast top` show it.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_duties::backups::backup_message;
-use holdfast_node_members::overviews::{self, PATIENCE};
+use holdfast_node_members::overviews::{self, RESPONSE_TIMEOUT};
 use holdfast_node_transport as transport;
 use holdfast_storage::schema::backup;
 use holdfast_wire::convert::time;
@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use crate::status::{node_status, shard_status};
 use crate::{Observer, gauges};
 
-/// For this long, the console gets the same overview, however many browsers show it.
-const KEPT: Duration = Duration::from_secs(1);
+/// How long the console's overview is cached, however many browsers show it.
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// What operators see of this node.
+/// The overview of this node.
 pub fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview {
     let (window, methods) = observer.calls.load.recent();
     let process = observer.measured.lock().process;
@@ -50,7 +50,7 @@ pub fn of_this_node(observer: &Observer, with_history: bool) -> v1::NodeOverview
     }
 }
 
-/// Asks all members, and describes the cluster.
+/// Collects the overviews of all members into that of the cluster.
 pub async fn of_cluster(
     observer: &Observer,
     deadline: Deadline,
@@ -85,22 +85,23 @@ pub async fn of_cluster(
     })
 }
 
-/// The newest overview as JSON, without and with the history.
+/// Caches the newest overview as JSON, once without and once with the history.
 #[derive(Debug, Default)]
-pub(crate) struct Newest([Mutex<Option<(Instant, Bytes)>>; 2]);
+pub(crate) struct OverviewCache([Mutex<Option<(Instant, Bytes)>>; 2]);
 
-impl Newest {
-    /// The overview, as GetOverview returns it with JSON. Callers at the same time share one.
+impl OverviewCache {
+    /// The overview, as GetOverview returns it in JSON. Concurrent callers share one computation.
     pub(crate) async fn json(&self, observer: &Observer, with_history: bool) -> Result<Bytes, String> {
         let mut newest = self.0[usize::from(with_history)].lock().await;
         if let Some((made, json)) = &*newest
-            && made.elapsed() < KEPT
+            && made.elapsed() < CACHE_TTL
         {
             return Ok(json.clone());
         }
-        let overview = of_cluster(observer, Deadline::after(2 * PATIENCE), with_history).await;
+        let overview = of_cluster(observer, Deadline::after(2 * RESPONSE_TIMEOUT), with_history).await;
         let mut overview = overview.map_err(|failure| failure.for_node().message().to_owned())?;
-        // The name in a certificate may be a person's, and this port may be open to anyone.
+        // Hide callers: a certificate's name may identify a person, and this port may be open to
+        // anyone.
         let is_guarded = observer.node.config.tls.as_ref().is_some_and(|tls| tls.metrics);
         if transport::knows_callers(observer.node.tls.as_ref()) && !is_guarded {
             overview.callers_hidden = true;

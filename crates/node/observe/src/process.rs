@@ -3,14 +3,14 @@
 use holdfast_node_base::host;
 use tokio::time::Instant;
 
-/// `/proc` counts CPU time in these parts of a second, whatever the kernel's own tick is.
+/// The unit of CPU time in `/proc` (`USER_HZ`), whatever the kernel's own tick is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What the process used at the last measurement. `None`: the system does not tell.
+/// The resources that the process used at the last measurement. `None`: the OS does not report it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Process {
     pub(super) memory_bytes: Option<u64>,
-    /// CPU time per second, since the measurement before.
+    /// CPU seconds per second since the previous measurement.
     pub(super) cpu_cores: Option<f64>,
     ticks: Option<(u64, Instant)>,
 }

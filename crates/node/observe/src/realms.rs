@@ -1,4 +1,4 @@
-//! Gauges and alarms about realms: their shares of storage, and the backlog of their retention.
+//! Gauges and alarms about realms: their storage quotas, and the backlog of their retention.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,26 +12,26 @@ use holdfast_types::{Realm, RealmId};
 use holdfast_wire::convert::realm_life::usage_to_message;
 use holdfast_wire::v1::{AlarmKind, RealmOverview};
 
-/// The alarm begins when this part of a share is used.
+/// The alarm is raised when this percentage of a quota is used.
 const NEARLY_PERCENT: i128 = 80;
-/// A gauge stays until the process ends. So small realms without a share get none: test suites
-/// create many.
+/// Smaller realms without a quota get no gauge, because a gauge cannot be removed, and test suites
+/// create many realms.
 const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
-/// After reading the realms, one measurement is skipped for each this many of them.
+/// Reading many realms is slow, so one measurement is skipped for every this many of them.
 const REALMS_PER_SKIP: usize = 50;
 /// The most findings that an alarm names.
 const NAMED_MAX: usize = 5;
 /// The most realms in the overview.
 const LISTED_MAX: usize = 50;
 
-/// What the last look at the realms has found.
+/// The results of the last measurement of the realms.
 #[derive(Default)]
 pub(super) struct Realms {
     measured: BTreeSet<RealmId>,
     nearly_full: Vec<String>,
     behind: Vec<String>,
     skips_left: usize,
-    /// The realms for the overview, and the number of all.
+    /// The realms to show in the overview. `count` is the total number.
     pub(super) listed: Vec<RealmOverview>,
     pub(super) count: u64,
 }

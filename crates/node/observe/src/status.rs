@@ -51,7 +51,7 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
             log_bytes: size_of(&usage, &[Family::RaftLog]),
             change_log_bytes: size_of(&usage, &[Family::Change]),
         }),
-        alarms: observer.alarms.standing(),
+        alarms: observer.alarms.active(),
         watches: watches.map(watch_status).collect(),
         log_level: observer.log_level.now(),
         certificate_serial_number: own.map(|serial| serial.to_string()).unwrap_or_default(),

@@ -1,9 +1,10 @@
 //! Alarms about members that do not answer the leader, or that stay far behind it.
 //!
 //! A new member is far behind, and so is one that was down for long. Both catch up by themselves.
-//! So a member raises an alarm only if it lacks an old entry and has not come closer since that was
-//! written. The number of entries says little, because one may have bytes or megabytes. A new
-//! member, and each member of a new leader, also gets some time for its first answer.
+//! So a member raises an alarm only if it lacks an old entry and its lag has not shrunk since that
+//! entry was written. The number of entries alone says little, because their size ranges from bytes
+//! to megabytes. A new member, and each member of a new leader, also gets some time for its first
+//! answer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,9 +24,9 @@ pub(super) const BEHIND_MAX: Duration = Duration::from_secs(30);
 /// The members that may need attention, as the leader knows them.
 #[derive(Debug, Default)]
 pub(crate) struct Stragglers {
-    /// Where each member was during the last [`BEHIND_MAX`], oldest first.
+    /// Each member's positions during the last [`BEHIND_MAX`], oldest first.
     positions: BTreeMap<NodeId, VecDeque<Position>>,
-    /// The members that have never answered this leader, and since when it has waited for that.
+    /// The members that have never answered this leader, and since when it has been waiting.
     unheard: BTreeMap<NodeId, Instant>,
 }
 
@@ -36,7 +37,7 @@ struct Position {
     matched: u64,
     /// The number of entries that it lacks.
     lacks: u64,
-    /// The bytes and the share of the snapshot that it receives, if it needs one.
+    /// The bytes and the fraction received of the member's snapshot, if it needs one.
     snapshot: Option<(u64, f64)>,
 }
 
@@ -77,7 +78,7 @@ impl Stragglers {
         others.into_iter().filter_map(condition).collect()
     }
 
-    /// Takes the number of entries that each member lacks.
+    /// Records the current lag of each member, in entries.
     fn update<'a>(&mut self, now: Instant, lags: impl Iterator<Item = (&'a MemberStatus, u64)>) {
         let mut before = std::mem::take(self);
         for (member, entries) in lags {
@@ -101,7 +102,7 @@ impl Stragglers {
         }
     }
 
-    /// Whether the member is far behind and has not come closer for too long.
+    /// Whether the member is far behind, and its lag has not shrunk for too long.
     fn is_stuck(&self, id: NodeId, now: Instant) -> bool {
         let ends = self
             .positions

@@ -3,7 +3,7 @@
 //! [`start`] takes a [`Config`], an engine and a clock, and returns a [`NodeHandle`]. Production
 //! and simulation use the same function.
 //!
-//! This crate only puts the layers together. Each of them is a crate `holdfast-node-…`, and
+//! This crate only assembles the layers. Each of them is a crate `holdfast-node-…`, and
 //! ARCHITECTURE.md has an overview.
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Who may do what, and the audit log, on nodes in one process whose callers have certificates.
+//! Authorization and the audit log, on in-process nodes whose callers have certificates.
 
 mod batches;
 mod certificates;
@@ -125,7 +125,7 @@ impl World {
         World::with_rules_and(|_| {}).await
     }
 
-    /// The same with other settings.
+    /// Like `with_rules`, after `change` has edited each node's settings.
     async fn with_rules_and(change: fn(&mut Config)) -> Self {
         let world = World::configured(change).await;
         let rules: [(&str, &[v1::Role]); 6] = [
@@ -219,7 +219,7 @@ async fn roles_decide_from_the_first_rule_on() {
         let caller = caller.unwrap().into_inner();
         assert!(caller.enforced && caller.roles.is_empty());
     }
-    // A role counts at once, too, also on nodes that have just refused the caller.
+    // A new role applies immediately, also on nodes that have just refused the caller.
     world.set("ops", &[("stranger", &[Reader])]).await.unwrap();
     for node in 1..=3 {
         world.get(node, "stranger").await.unwrap();
@@ -233,7 +233,7 @@ async fn an_operator_cannot_lock_out_the_last_one() {
         let refusal = world.set("ops", &[("ops", without)]).await.unwrap_err();
         assert_eq!(reason(&refusal), "OPERATOR_NEEDED");
     }
-    // Another operator can do it.
+    // Another operator can remove the role.
     world.set("ops", &[("door", &[Operator])]).await.unwrap();
     world.set("door", &[("ops", &[])]).await.unwrap();
     let refusal = world.set("ops", &[("ops", &[Operator])]).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! The Rust client, where an address does not lead to the node that it stands for.
+//! The Rust client, when an advertised address does not lead to its node.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Background work: how it gives way, and what the status says about it.
+//! Background tasks: how they yield to requests, and what the status reports about them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +102,7 @@ async fn an_import_gives_way_to_requests_and_to_the_engine() {
     assert_eq!(api.usage(REALM).await[0], 3 * 256);
 }
 
-/// The ratios that a duty shows during its next round, without repetitions.
+/// The distinct progress ratios that a background task reports during its next round.
 async fn ratios_of(api: &Api, name: &str) -> Vec<Option<f64>> {
     let mut ratios = Vec::new();
     for _ in 0..5_000 {

@@ -1,4 +1,4 @@
-//! Calls of any method in one batch, and the client that gathers them.
+//! Calls of any method in one batch, and the client that batches them.
 
 use std::time::Duration;
 
@@ -218,7 +218,7 @@ async fn large_responses_are_limited_and_the_client_fetches_the_rest_alone() {
         .iter()
         .map(outcome)
         .collect();
-    // The memory holds 66 of them, and more only once the first are read.
+    // The buffer memory holds 66 responses, and more only once the first are read.
     let refused = outcomes.iter().filter(|outcome| *outcome == "OVERLOADED").count();
     assert!((1..=83).contains(&refused), "{refused}");
     assert_eq!(outcomes[99], "OK");

@@ -25,7 +25,7 @@ const DAY: i64 = 24 * HOUR;
 /// `ann` has a session of five minutes. `bob` is deleted, and has four hours left.
 struct World {
     cluster: Cluster,
-    /// An increment that was carried out.
+    /// An increment request that has succeeded.
     increment: Value,
 }
 
@@ -56,7 +56,7 @@ impl World {
         Api::of(&self.cluster, 1)
     }
 
-    /// Sets all clocks, and waits until every duty has had its turn.
+    /// Sets all clocks, and waits until every background task has run.
     async fn set_clocks(&self, error_ms: i64) {
         self.cluster
             .clocks
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// Empty: there is none.
+    /// The text of the leader's alarm about the clocks. Empty: there is none.
     async fn alarm(&self) -> String {
         let leader = self.cluster.leader().unwrap();
         self.cluster
@@ -259,7 +259,7 @@ async fn a_leap_is_held_back_before_the_upgrade_is_final() {
     assert!(world.has("old").await && !world.is_bob_purged().await);
 }
 
-/// A confirmed error leaves what release 0.4.0 left after any error.
+/// A wrong time that was confirmed leaves the state that release 0.4.0 left after any clock error.
 #[tokio::test(start_paused = true)]
 async fn an_operator_brings_back_a_cluster_that_has_believed_its_clocks() {
     let mut world = World::new(1).await;

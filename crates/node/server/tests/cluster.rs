@@ -13,9 +13,8 @@ use crate::common::{Cluster, create, eventually, lookup, reason, request_id, wit
 /// The deadline of calls that cannot succeed. The node's own error must arrive before it.
 const SOON: Duration = Duration::from_secs(2);
 
-/// The leader carries out a create that was sent to a follower. Then every node can read the
-/// account: by name, by identifier, and with the consistency token even without asking another
-/// node.
+/// The leader executes a create that was sent to a follower. Then every node can read the account:
+/// by name, by identifier, and with the consistency token even without asking another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_answers_anything() {
     let cluster = Cluster::started(3).await;
@@ -237,7 +236,7 @@ async fn writes_continue_after_the_leader_stops() {
 }
 
 /// A leader that has lost its followers may have been deposed, and its state may be out of date. So
-/// it does not repeat a recorded answer, and it does not claim that the request had no effect.
+/// it does not replay a recorded answer, and it does not claim that the request had no effect.
 #[tokio::test(start_paused = true)]
 async fn a_recorded_answer_is_returned_only_with_a_quorum() {
     let mut cluster = Cluster::started(3).await;
@@ -254,7 +253,7 @@ async fn a_recorded_answer_is_returned_only_with_a_quorum() {
     let error = client.create_account(soon(request.clone())).await.unwrap_err();
     let view = ErrorView::of(&error).unwrap();
     assert_eq!(view.outcome, OutcomeView::Unknown, "{error:?}");
-    // A node that restarts alone does not repeat the recorded answer either.
+    // A node that restarts alone does not replay the recorded answer either.
     cluster.stop(leader).await;
     cluster.start(leader).await;
     let mut client = cluster.accounts(leader);

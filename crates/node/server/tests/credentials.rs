@@ -29,7 +29,7 @@ async fn account_in(cluster: &Cluster) -> String {
     created.unwrap().into_inner().account.unwrap().name
 }
 
-/// An invented hash that contains this word.
+/// A made-up password hash that contains this word.
 pub(crate) fn password(word: &str) -> Value {
     Value::PasswordHash(v1::PasswordHash {
         hash: invented_hash(word),

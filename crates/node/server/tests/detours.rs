@@ -1,4 +1,5 @@
-//! Rights are decided on what a change does, and each change records who made it.
+//! Authorization depends on a change's effects, not its method, and each change records who made
+//! it.
 
 use holdfast_accounts::testing::invented_hash;
 use holdfast_wire::status::ErrorView;

@@ -1,4 +1,4 @@
-//! A cluster is founded once, and two foundings with one id never mix.
+//! A cluster is bootstrapped once, and two bootstraps with one cluster ID never mix.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ async fn unmount(cluster: &mut Cluster, id: u64) -> FaultyDisk {
     cluster.disks.insert(id, FaultyDisk::new(id + 100)).unwrap()
 }
 
-/// Node 1 founds a cluster alone, which then grows to three voters.
+/// Node 1 bootstraps a cluster alone, which then grows to three voters.
 async fn grown() -> Cluster {
     let mut cluster = Cluster::new(3);
     let first = cluster.addresses(1).peer;

@@ -3,8 +3,8 @@
 mod devices;
 mod keys;
 mod lifecycle;
-mod of_realm;
 mod parts;
+mod realm_owned;
 mod sessions;
 mod sign_ups;
 mod takeovers;
@@ -225,7 +225,7 @@ async fn a_take_and_an_addition_happen_once_and_their_retries_get_the_same_answe
     let too_much = json!({ "name": add["name"], "delta": i64::MIN.to_string() });
     assert_eq!(api.fails("IncrementItem", too_much).await, "ITEM_NOT_A_COUNTER");
 
-    // The copy for retries goes with the person.
+    // The purge also deletes the copy that is kept for retries of the take.
     api.ok(
         "PurgeAccount",
         json!({ "name": ANN, "context": { "reason": "asked" } }),

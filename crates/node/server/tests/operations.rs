@@ -64,7 +64,7 @@ fn voters(replaced: v1::ReplaceMemberResponse) -> Vec<u64> {
     voters.map(|member| member.node_id).collect()
 }
 
-/// The founders without `lost`, and node 4.
+/// The initial members without `lost`, and node 4.
 fn all_but(lost: u64) -> Vec<u64> {
     (1..=4).filter(|id| *id != lost).collect()
 }
@@ -228,7 +228,7 @@ async fn the_address_of_a_new_member_is_checked() {
     assert!(error.message().contains("127.0.0.1:1"), "{error:?}");
 }
 
-/// Otherwise clients and operators would not find the node.
+/// With swapped addresses, clients and operators would not find the node.
 #[tokio::test(start_paused = true)]
 async fn a_new_member_is_not_added_with_swapped_addresses() {
     let cluster = with_a_newcomer().await;
@@ -439,7 +439,7 @@ async fn a_drained_node_does_not_become_leader() {
     .await;
 }
 
-/// Otherwise no node would be left for clients.
+/// If it could be drained, no node would be left for clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_node_that_is_not_draining_cannot_be_drained() {
     let cluster = Cluster::started(3).await;
@@ -461,7 +461,7 @@ async fn the_last_node_that_is_not_draining_cannot_be_drained() {
     drain(last, false).await.unwrap();
 }
 
-/// If the node that serves fails, a drained node has to lead. It then carries out what the others
+/// If the node that serves fails, a drained node has to lead. It then executes what the others
 /// forward.
 #[tokio::test(start_paused = true)]
 async fn a_drained_node_that_has_to_lead_serves_all_clients() {
@@ -729,7 +729,7 @@ async fn durations_are_histograms_in_seconds() {
     assert_eq!(summaries, ["# TYPE holdfast_barrier_batch_readers summary"]);
 }
 
-/// A node keeps a twentieth of `history.log_entries` for members that were away for a moment.
+/// A node keeps a twentieth of `history.log_entries` for members that were briefly unreachable.
 #[tokio::test(start_paused = true)]
 async fn the_log_is_trimmed_to_its_configured_length() {
     let mut cluster = Cluster::new(1);
@@ -766,7 +766,7 @@ fn http(cluster: &Cluster, id: u64, path: &str) -> (String, String) {
     (status, body)
 }
 
-/// A founder that restarts without its data is told to use another id. The others continue.
+/// An initial member that restarts without its data is told to use another id. The others continue.
 #[tokio::test(start_paused = true)]
 async fn a_wiped_node_cannot_restart_with_its_old_id() {
     let mut cluster = Cluster::started(3).await;

@@ -1,4 +1,4 @@
-//! Point reads that share a frame, and the cache of lookups, in simulated time.
+//! Point reads that share a call group, and the lookup cache, in simulated time.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ async fn a_cached_check_follows_each_thing_that_ends_or_changes_its_session() {
     api.ok("AddRestriction", json!({ "name": name(3), "code": "fraud" }))
         .await;
     api.ok("DeleteAccount", json!({ "name": name(4) })).await;
-    // Too short for the removal of its rows.
+    // Long enough for the session to expire, but too short for the removal of its rows.
     sleep(Duration::from_millis(3_100)).await;
     for key in ["0", "1", "2", "3", "4"] {
         assert_eq!(checked(&api, key).await, "ITEM_NOT_FOUND", "{key}");

@@ -1,5 +1,5 @@
-//! Consent, retention, exports, receipts and keys. Passes and exports read on other threads, so
-//! most of these tests run in real time.
+//! Consent, retention, exports, receipts and keys. Erasure compactions and exports read on other
+//! threads, so most of these tests run in real time.
 
 mod consent;
 mod consumers;
@@ -81,7 +81,8 @@ impl Clock for Ahead {
 }
 
 impl World {
-    /// Also returns a view from before the start, which keeps any pass from ending.
+    /// Restarts the node this many hours later. Also returns a view from before the start, which
+    /// keeps any erasure compaction from finishing.
     async fn restart_after(&mut self, hours: u64) -> (Api, Box<dyn View>) {
         let cluster = &mut self.cluster;
         cluster.stop(1).await;
@@ -113,7 +114,7 @@ impl Api {
         self.ok("GetPrivacyStatus", json!({})).await
     }
 
-    /// Asks for a pass, and waits until all members have made it.
+    /// Requests an erasure compaction, and waits until all members have finished it.
     async fn forget(&self) {
         let asked = number(&self.ok("Forget", json!({})).await["number"]);
         eventually("the erasures are clean", async || {

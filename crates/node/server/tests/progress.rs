@@ -1,4 +1,4 @@
-//! Members that answer heartbeats, but lack data, a vote, bandwidth or a way to call back.
+//! Members that answer heartbeats, but lack data, a vote or bandwidth, or cannot call the leader.
 
 mod expiry;
 
@@ -25,7 +25,7 @@ const FOUR_MBIT: u32 = 500_000;
 /// Three voters with the account `ann`, and a read replica that has not started.
 struct World {
     cluster: Cluster,
-    /// In front of each peer port. The connections that a node opens do not pass its own link.
+    /// A proxy in front of each peer port. A node's outgoing connections do not pass its own proxy.
     links: BTreeMap<u64, Proxy>,
 }
 

@@ -1,4 +1,4 @@
-//! Several realms in one cluster: their lives, their usage, their shares and their roles.
+//! Several realms in one cluster: their lifecycle, usage, quotas, rate limits and roles.
 
 mod limits;
 mod mirror;
@@ -183,7 +183,7 @@ async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
     sleep(refused.retry_after.unwrap()).await;
     api.ok("GetAccount", json!({ "name": there })).await;
 
-    // A caller that does not wait as told gets some of its refusals late.
+    // A caller that ignores the retry hint gets some of its refusals late.
     let mut waits = Vec::new();
     for _ in 0..1_000 {
         let began = tokio::time::Instant::now();

@@ -28,7 +28,7 @@ async fn concurrent_requests_share_log_entries() {
     const REQUESTS: usize = 300;
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().unwrap();
-    // Requests gather while the entry before theirs is being synced.
+    // Requests queue up while the previous entry is being synced.
     for disk in cluster.disks.values() {
         disk.configure(|faults| faults.sync_delay = Duration::from_millis(10));
     }

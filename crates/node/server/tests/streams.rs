@@ -643,7 +643,7 @@ async fn a_restore_brings_accounts_back_as_they_were() {
     );
 }
 
-/// A purge that became due between export and restore is carried out after the restore.
+/// A purge that became due between export and restore is executed after the restore.
 #[tokio::test(start_paused = true)]
 async fn a_restored_account_is_purged_at_its_original_time() {
     restore_and_purge(&Cluster::started(3).await).await;

@@ -149,7 +149,7 @@ fn planted() -> v1::CreateAccountRequest {
     create
 }
 
-/// A create, a credential and a refused create, sent to a follower. The leader carries them out.
+/// A create, a credential and a refused create, sent to a follower. The leader executes them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_request_is_one_trace_without_personal_data() {
     let (collector, endpoint) = Collector::start(Behaviour::Accepts);

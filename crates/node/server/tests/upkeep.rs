@@ -1,4 +1,4 @@
-//! Upgrades, new addresses, damaged and rebuilt replicas, and spares, on nodes in one process.
+//! Upgrades, new addresses, damaged and rebuilt replicas, and standbys, on nodes in one process.
 
 mod disputes;
 

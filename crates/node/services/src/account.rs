@@ -21,8 +21,8 @@ use super::handlers::handlers;
 use super::{Service, batch, list, search};
 use crate::leader_reads::Read;
 
-/// Maximum size of an answer, so that clients with gRPC's default limit of 4 MiB can receive it.
-pub(super) const ANSWER_BYTES: usize = 3 * 1024 * 1024;
+/// Maximum size of a response, so that clients with gRPC's default limit of 4 MiB can receive it.
+pub(super) const RESPONSE_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl AccountService for Service {
@@ -103,7 +103,7 @@ impl Read for v1::LookupAccountRequest {
                 }
                 // A claim names an account that does not have the identifier. That cannot happen
                 // while both are read from one view, but it can once they are in different shards.
-                // Then a second, linearizable look decides.
+                // Then the lookup is retried as a linearizable read.
                 LookedUp::Disagreement if again => {
                     again = false;
                     read.freshness = Freshness::default();

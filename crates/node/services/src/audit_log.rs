@@ -1,7 +1,7 @@
 //! ListAuditRecords: the audit log, newest first.
 //!
-//! Each kind of record has rows of its own, which a page merges by time. A page may end within a
-//! row. The next one then skips the records of this row that the caller has.
+//! Each kind of record has its own rows, which a page merges by time. A page may end within a row.
+//! The next page then skips the records of that row that were already returned.
 
 use std::cmp::Reverse;
 use std::iter::Peekable;
@@ -24,13 +24,13 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 
-/// A row has the time at which a node made a step of its records. The records are older, usually by
-/// less than a second, and never by more than this.
+/// The most by which a record can be older than the timestamp of its row, which is the time of
+/// batching. Usually the difference is less than a second.
 const ROW_MS_MAX: u64 = 600_000;
 
-/// One page.
+/// Reads one page of audit records.
 pub(super) async fn page(
     shard: &Shard,
     list: ListAuditRecords,
@@ -52,7 +52,7 @@ pub(super) async fn page(
         let continued = list.start.filter(|start| start.place == place);
         let skipped = continued.map_or(0, |start| start.skipped as usize);
         for (at, (call, entry)) in newest_first(&groups).into_iter().enumerate().skip(skipped) {
-            let full = answer.records.len() >= list.page_size || bytes >= ANSWER_BYTES;
+            let full = answer.records.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
             // Each page reads at least one record, so that the caller makes progress.
             let long = read > 0 && (read >= shard.node.config.limits.scan_budget_rows || deadline.passed());
             if full || long {
@@ -138,8 +138,8 @@ impl<'v> Rows<'v> {
                 },
                 Some(start) if kind <= start.kind => AuditPlace { kind, ..start },
                 // Rows of the same time and node are sorted by kind, the highest first. So an
-                // earlier page had the row of this kind, and the next one has a lower node id or
-                // an earlier time.
+                // earlier page returned the row of this kind, and its next row has a lower node ID
+                // or an earlier time.
                 Some(start) => AuditPlace {
                     node: start.node.saturating_sub(1),
                     kind,

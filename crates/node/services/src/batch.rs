@@ -2,10 +2,10 @@
 //! result.
 //!
 //! All lookups of a batch use one view, so they share one read barrier, and wait for the disk
-//! together. The changes of a batch are independent, but usually share a log entry. One that is
-//! refused has the refusal as its result. If one fails for a reason that says nothing about it,
-//! such as a change of leader, the whole call fails. It can be repeated, because each change has
-//! its own request id.
+//! together. The changes of a batch are independent, but usually share a log entry. A refused
+//! change has the refusal as its result. A failure that is not specific to one change, such as a
+//! leader election, fails the whole call. The call can be retried, because each change has its own
+//! request ID.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{carry_out_all, requests_of};
+use holdfast_node_calls::mutations::{execute_all, requests_of};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
@@ -31,7 +31,7 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::Service;
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 
 /// Looks up the identifiers of a batch.
 pub(super) async fn look_up(
@@ -50,14 +50,14 @@ pub(super) async fn look_up(
                 consistency_token: fresh.token(),
             });
         }
-        // A claim and its account disagree. As in LookupAccount, a linearizable look decides.
+        // A claim and its account disagree. As in LookupAccount, retry as a linearizable read.
         again = false;
         read.freshness = Freshness::default();
     }
 }
 
-/// The result of each identifier. `None` if a claim and its account disagree and the caller can
-/// look `again`.
+/// The result for each identifier. `None`: a claim and its account disagree, and `again` allows a
+/// retry.
 async fn results(
     fresh: &FreshRows<'_>,
     read: &BatchLookup,
@@ -83,7 +83,7 @@ async fn results(
                         error: None,
                     };
                     let with_this = bytes + found.encoded_len();
-                    if with_this <= ANSWER_BYTES || bytes == 0 {
+                    if with_this <= RESPONSE_BYTES_MAX || bytes == 0 {
                         bytes = with_this;
                         results.push(found);
                         continue;
@@ -115,13 +115,13 @@ fn recognize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>)
     Ok((wanted, named))
 }
 
-/// The problem of an account that does not fit into the response with those before it.
+/// The error for an account that does not fit into the response after the earlier ones.
 fn too_large(bytes: usize) -> Problem {
     let message = "the accounts before this one fill the response; look this one up again, with fewer others or with a \
                    `read_mask`";
     Problem::new(Reason::LimitExceeded, message)
         .fact("what", "response_bytes")
-        .fact("limit", ANSWER_BYTES)
+        .fact("limit", RESPONSE_BYTES_MAX)
         .fact("actual", bytes)
 }
 
@@ -138,8 +138,8 @@ impl OnLeader<Service> for v1::BatchChangeAccountsRequest {
             .map(|change| change.as_ref().map(|one| one.mask.clone()).unwrap_or_default())
             .collect();
         let requests = requests_of(&calls.writer, changes, call).await?;
-        let answers = carry_out_all(calls, requests, call, permit, Box::pin(ready(()))).await?;
-        let answers = all_results(answers)?;
+        let answers = execute_all(calls, requests, call, permit, Box::pin(ready(()))).await?;
+        let answers = results_or_batch_failure(answers)?;
         let mut results = Vec::with_capacity(answers.len());
         let mut bytes = 0;
         let mut newest: Option<(u64, RealmNumber)> = None;
@@ -150,13 +150,13 @@ impl OnLeader<Service> for v1::BatchChangeAccountsRequest {
                     let account = mask.apply(messages::to_message(&realm, done.account));
                     bytes += account.encoded_len();
                     v1::BatchChangeResult {
-                        account: (bytes <= ANSWER_BYTES).then_some(account),
+                        account: (bytes <= RESPONSE_BYTES_MAX).then_some(account),
                         revision: done.revision,
                         error: None,
                     }
                 }
                 Err(failure) => v1::BatchChangeResult {
-                    error: Some(failure.of_item()),
+                    error: Some(failure.into_batch_error()),
                     ..v1::BatchChangeResult::default()
                 },
             });
@@ -169,11 +169,13 @@ impl OnLeader<Service> for v1::BatchChangeAccountsRequest {
     }
 }
 
-/// The answers, or the first failure that says nothing about its change. The router or the caller
-/// then sends the whole batch again. The failure says whether the call may have had an effect.
-pub(super) fn all_results<T>(answers: Vec<Result<T, Failure>>) -> Result<Vec<Result<T, Failure>>, Failure> {
+/// Returns the answers, or the first failure that concerns the whole batch. The router or the
+/// caller then retries the batch. The failure says whether the call may have had an effect.
+pub(super) fn results_or_batch_failure<T>(
+    answers: Vec<Result<T, Failure>>,
+) -> Result<Vec<Result<T, Failure>>, Failure> {
     let mut failures = answers.iter().filter_map(|answer| answer.as_ref().err());
-    let failure = failures.find(|failure| !is_result(failure.reason())).cloned();
+    let failure = failures.find(|failure| !is_per_change(failure.reason())).cloned();
     let Some(failure) = failure else {
         return Ok(answers);
     };
@@ -187,9 +189,8 @@ pub(super) fn all_results<T>(answers: Vec<Result<T, Failure>>) -> Result<Vec<Res
     })
 }
 
-/// Whether a failure with this reason is about the change itself. Any other one concerns the whole
-/// batch.
-fn is_result(reason: Reason) -> bool {
+/// Whether this reason is specific to one change. Any other reason concerns the whole batch.
+fn is_per_change(reason: Reason) -> bool {
     !matches!(
         reason,
         Reason::NotLeader
@@ -214,14 +215,17 @@ mod tests {
     #[test]
     fn a_batch_without_all_results_fails_and_does_not_hide_an_effect() {
         let refused = || failed(Reason::AccountNotFound);
-        assert_eq!(all_results(vec![Ok(()), refused()]).unwrap().len(), 2);
+        assert_eq!(
+            results_or_batch_failure(vec![Ok(()), refused()]).unwrap().len(),
+            2
+        );
         let unknown = || Err(Problem::outcome_unknown().into());
         for (answers, may_have_applied) in [
             (vec![refused(), failed(Reason::NotLeader)], false),
             (vec![Ok(()), failed(Reason::NotLeader)], true),
             (vec![failed(Reason::NotLeader), unknown()], true),
         ] {
-            let failure = all_results(answers).unwrap_err();
+            let failure = results_or_batch_failure(answers).unwrap_err();
             assert_eq!(failure.may_have_applied(), may_have_applied, "{failure:?}");
         }
     }
@@ -235,7 +239,10 @@ mod tests {
             Reason::RequestIdExpired,
             Reason::UpgradeUnfinished,
         ] {
-            assert!(all_results(vec![Ok(()), failed(reason)]).is_ok(), "{reason:?}");
+            assert!(
+                results_or_batch_failure(vec![Ok(()), failed(reason)]).is_ok(),
+                "{reason:?}"
+            );
         }
     }
 }

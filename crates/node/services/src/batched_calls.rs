@@ -1,15 +1,16 @@
 //! BatchService: calls of any batchable method, many in one request.
 //!
-//! Each call takes the way that it would take alone, with the batch's caller. So no check can
-//! differ. What can be shared is done once:
+//! Each call goes through the same handler as if it came alone, with the batch's caller, so it gets
+//! the same checks. Only work that is identical for several calls is shared:
 //!
 //! - The linearizable reads wait for one barrier, with one permit.
-//! - Point reads that are alike share a frame, a view and a fetch (`groups`).
-//! - Changes begin together, so their rows are fetched together and they share a log entry.
-//! - Answers that are ready together leave in one message (`outbox`).
+//! - Similar point reads share their admission, a view and a disk fetch (`groups`).
+//! - Writes begin together, so their rows are fetched together and they share a log entry.
+//! - Responses that are ready together are sent in one message (`outbox`).
 //!
-//! One task drives all calls to their end, however slowly the caller reads. A suspended call could
-//! hold a permit that others wait for. Instead, answers need memory until they are read.
+//! One task drives all calls to completion, however slowly the caller reads, because a suspended
+//! call could hold a permit that others wait for. In exchange, responses are buffered until they
+//! are read.
 
 mod groups;
 mod outbox;
@@ -32,9 +33,9 @@ use holdfast_node_base::deadline::{self, Deadline};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::Way;
+use holdfast_node_calls::telemetry::Arrival;
 use holdfast_node_shard::Shard;
-use holdfast_node_shard::reads::{self, Passed};
+use holdfast_node_shard::reads::{self, BarrierResult};
 use holdfast_node_transport::Backlog;
 use holdfast_types::FieldViolation;
 use holdfast_wire::status::{OutcomeView, Problem};
@@ -46,28 +47,28 @@ use tonic::{Request, Response, Status};
 
 use self::outbox::Outbox;
 use super::Service;
-use crate::frame::Batched;
+use crate::call_group::Batched;
 use crate::leader_reads;
-use crate::point_reads::{WAITING_BYTES, crashed};
+use crate::point_reads::{WAITING_BYTES, panic_error};
 
 /// The handler of a method in its service.
 type Handle<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
-/// The work of the calls that have begun.
+/// The futures of the calls in progress.
 type Running<'b> = FuturesUnordered<BoxFuture<'b, ()>>;
 
-/// A method, and how its calls begin.
+/// A batchable method, and the function that starts its calls.
 struct Handler {
     method: &'static Method,
-    begin: for<'b> fn(&'b Batch, Vec<Carried>, &Running<'b>),
+    begin: for<'b> fn(&'b Batch, Vec<QueuedCall>, &Running<'b>),
 }
 
-/// A call that has not begun.
-struct Carried {
-    /// Its position in the batch.
+/// A call of the batch that has not started yet.
+struct QueuedCall {
+    /// The call's index in the batch.
     index: usize,
     request: Bytes,
     trace: TraceContext,
-    /// How long its caller waits, from the batch's arrival.
+    /// The call's timeout, measured from the batch's arrival.
     timeout: Duration,
 }
 
@@ -77,7 +78,7 @@ mod servers {
     pub(super) use holdfast_wire::v1::*;
 }
 
-/// Sorted by the names of their methods.
+/// The handlers of all batchable methods, sorted by method name.
 static HANDLERS: LazyLock<Vec<Handler>> = LazyLock::new(|| {
     let mut all = Vec::new();
     macro_rules! method {
@@ -103,7 +104,7 @@ static HANDLERS: LazyLock<Vec<Handler>> = LazyLock::new(|| {
                     let handle: Handle<v1::$request, _> =
                         |service, request| servers::$module::$service::$name(service, request);
                     for call in calls {
-                        running.push(Box::pin(batch.carry(call, handle)));
+                        running.push(Box::pin(batch.run_call(call, handle)));
                     }
                 },
             });
@@ -141,9 +142,11 @@ impl BatchService for Service {
             };
             Ok((work.boxed(), messages))
         });
-        // The calls begin only now, because a failure of the batch itself says that none has.
+        // The calls start only now, because a failure of the batch itself promises that none has
+        // run.
         let (metadata, (mut work, mut messages), extensions) = admitted.await?.into_parts();
-        // The headers leave with the first answers. Often these are all, and no task is needed.
+        // The headers are sent with the first responses. Often these are all responses, so no task
+        // is spawned.
         let first = tokio::select! {
             biased;
             () = &mut work => None,
@@ -158,7 +161,7 @@ impl BatchService for Service {
     }
 }
 
-/// Finds the position of each call's handler, or refuses the batch.
+/// Pairs each call with the index of its handler, or refuses the batch.
 fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedCall)>, Problem> {
     let invalid = |field: &str, why: &str| Problem::invalid(vec![FieldViolation::new(field, why)]);
     if !(1..=BATCH_ITEMS_MAX).contains(&calls.len()) {
@@ -179,9 +182,13 @@ fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedC
     calls.into_iter().enumerate().map(with_handler).collect()
 }
 
-/// The barrier of a batch with this many calls. `None`: each read must pass its own, and is then
-/// refused or passed to the leader as it would be alone.
-fn barrier(shard: Arc<Shard>, batch: &Call, calls: usize) -> impl Future<Output = Option<Passed>> + use<> {
+/// The shared read barrier of a batch with this many calls. `None`: this node is overloaded or
+/// lags, so each read passes its own barrier, and is refused or forwarded as if it came alone.
+fn barrier(
+    shard: Arc<Shard>,
+    batch: &Call,
+    calls: usize,
+) -> impl Future<Output = Option<BarrierResult>> + use<> {
     let deadline = batch.deadline;
     holdfast_consensus::traced(batch.trace.to_header(), async move {
         let _permit = shard.admit(Work::Read, calls * WAITING_BYTES).ok()?;
@@ -195,11 +202,11 @@ fn barrier(shard: Arc<Shard>, batch: &Call, calls: usize) -> impl Future<Output 
 /// What the calls of a batch share.
 struct Batch {
     service: Service,
-    /// The call of the batch itself.
+    /// The context of the enclosing Batch call.
     call: Call,
     arrived: Instant,
-    /// It begins when the first read waits for it.
-    barrier: Shared<BoxFuture<'static, Option<Passed>>>,
+    /// The shared read barrier. It starts when the first read waits for it.
+    barrier: Shared<BoxFuture<'static, Option<BarrierResult>>>,
     outbox: Outbox,
 }
 
@@ -212,8 +219,9 @@ impl Batch {
         }
         let mut all = pin!(async {
             while running.next().await.is_some() {
-                if self.outbox.take_turn() {
-                    // Reads from memory never wait, so large ones would keep other callers waiting.
+                if self.outbox.take_should_yield() {
+                    // Reads from memory never yield by themselves, so large ones would starve other
+                    // callers.
                     tokio::task::yield_now().await;
                 }
             }
@@ -227,18 +235,18 @@ impl Batch {
     }
 
     /// The calls of each method, in the order of the batch.
-    fn by_handler(&self, calls: Vec<(usize, v1::BatchedCall)>) -> Vec<(usize, Vec<Carried>)> {
+    fn by_handler(&self, calls: Vec<(usize, v1::BatchedCall)>) -> Vec<(usize, Vec<QueuedCall>)> {
         let timeout_max = self.call.deadline.at().saturating_duration_since(self.arrived);
         let sampling_ratio = self.service.calls.sampling_ratio();
-        let (count, mut methods) = (calls.len(), Vec::<(usize, Vec<Carried>)>::new());
+        let (count, mut methods) = (calls.len(), Vec::<(usize, Vec<QueuedCall>)>::new());
         for (index, (handler, call)) in calls.into_iter().enumerate() {
             let timeout = match call.timeout_ms {
                 0 => HANDLERS[handler].method.deadline,
                 given => Duration::from_millis(given.into()),
             };
             let trace = TraceContext::of(Some(&call.traceparent), Some(&call.tracestate), sampling_ratio);
-            if let Some(traceparent) = trace.news() {
-                self.outbox.tell_trace(index, traceparent);
+            if let Some(traceparent) = trace.traceparent_for_caller() {
+                self.outbox.set_traceparent(index, traceparent);
             }
             let at = methods
                 .iter()
@@ -247,7 +255,7 @@ impl Batch {
                     methods.push((handler, Vec::with_capacity(count - index)));
                     methods.len() - 1
                 });
-            methods[at].1.push(Carried {
+            methods[at].1.push(QueuedCall {
                 index,
                 request: call.request,
                 trace,
@@ -257,7 +265,7 @@ impl Batch {
         methods
     }
 
-    /// The request of a call. If it cannot be decoded, the call is answered.
+    /// Decodes the request of a call. If that fails, the call is answered with the error.
     fn decode<M: prost::Name + Default>(&self, index: usize, request: Bytes) -> Option<M> {
         let refuse = |status| {
             self.outbox
@@ -279,50 +287,56 @@ impl Batch {
         }
     }
 
-    /// Gives a call to the handler of its method.
-    async fn carry<M: Rpc + prost::Name + Default, R: Message>(
+    /// Runs one call through the handler of its method.
+    async fn run_call<M: Rpc + prost::Name + Default, R: Message>(
         &self,
-        carried: Carried,
+        queued: QueuedCall,
         handle: Handle<M, R>,
     ) {
-        let index = carried.index;
-        let Some(mut message) = self.decode::<M>(index, carried.request) else {
+        let index = queued.index;
+        let Some(mut message) = self.decode::<M>(index, queued.request) else {
             return;
         };
-        let call = self.call(M::METHOD, carried.trace, carried.timeout);
-        let (passed, way) = self.pass(needs_barrier(&mut message), call.deadline).await;
+        let call = self.call(M::METHOD, queued.trace, queued.timeout);
+        let (passed, arrival) = self
+            .wait_for_barrier(needs_barrier(&mut message), call.deadline)
+            .await;
         let mut request = Request::new(message);
-        request.extensions_mut().insert(Batched { call, way });
+        request.extensions_mut().insert(Batched { call, arrival });
         let work = async {
             let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
             let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
             self.outbox.put(index, answer.map(encoded));
         };
-        self.guarded(&[index], carried.timeout, pin!(work)).await;
+        self.run_guarded(&[index], queued.timeout, pin!(work)).await;
     }
 
     /// Waits for the barrier if a read with this deadline needs one.
-    async fn pass(&self, is_needed: bool, deadline: Deadline) -> (Option<Passed>, Way) {
+    async fn wait_for_barrier(
+        &self,
+        is_needed: bool,
+        deadline: Deadline,
+    ) -> (Option<BarrierResult>, Arrival) {
         if !is_needed {
-            return (None, Way::Batched);
+            return (None, Arrival::Batched);
         }
         let late = |_| Some(Err(Failure::no_leader(reads::UNCONFIRMED)));
         let passed = timeout(deadline.left(), self.barrier.clone()).await;
-        (passed.unwrap_or_else(late), Way::Confirmed(self.arrived))
+        (passed.unwrap_or_else(late), Arrival::Confirmed(self.arrived))
     }
 
-    /// Runs the work of some calls. Fails those without an answer if the work panics, or is still
-    /// running shortly before their callers stop waiting.
-    async fn guarded(
+    /// Runs the work of some calls. Fails the unanswered ones if the work panics, or is still
+    /// running shortly before their timeout.
+    async fn run_guarded(
         &self,
         calls: &[usize],
         limit: Duration,
         work: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
     ) {
-        let left = deadline::last_word(limit).saturating_sub(self.arrived.elapsed());
+        let left = deadline::transport_timeout(limit).saturating_sub(self.arrived.elapsed());
         let problem = match timeout(left, AssertUnwindSafe(work).catch_unwind()).await {
             Ok(Ok(())) => return,
-            Ok(Err(_)) => crashed().outcome(OutcomeView::Unknown),
+            Ok(Err(_)) => panic_error().outcome(OutcomeView::Unknown),
             Err(_) => Problem::deadline(OutcomeView::Unknown),
         };
         let status = problem.to_status();

@@ -1,5 +1,5 @@
-//! ClusterService, on the admin port: the status for operators, changes of the cluster, and
-//! backups. The work is done in `members`, `observe`, `streams` and `duties`.
+//! ClusterService, on the admin port: the status for operators, membership changes, and backups.
+//! The work is done in `members`, `observe`, `streams` and `duties`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use holdfast_consensus::{FlushError, MemberRole};
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::call::Call;
 use holdfast_node_members::founding;
-use holdfast_node_members::leadership::{not_the_last, step_down};
+use holdfast_node_members::leadership::{require_other_serving_voter, step_down};
 use holdfast_node_members::refusals::refused_member;
 use holdfast_node_observe::overview;
 use holdfast_node_observe::status::{node_status, shard_status};
@@ -23,7 +23,7 @@ use super::Service;
 use super::handlers::handlers;
 
 /// How long a drain waits for work in progress.
-const LEAVE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tonic::async_trait]
 impl ClusterService for Service {
@@ -86,16 +86,16 @@ impl ClusterService for Service {
                 self.node.lifecycle.resume();
             } else {
                 // If no other voter can take over, the drain fails, because clients still need this
-                // node. The only voter of a cluster cannot hand over, so it is drained all the
-                // same.
+                // node. The only voter of a cluster cannot transfer leadership, so it is drained
+                // anyway.
                 if has_other_voters(&self.shard) {
-                    not_the_last(&self.shard, call.deadline.at()).await?;
+                    require_other_serving_voter(&self.shard, call.deadline.at()).await?;
                     let stepped_down = step_down(&self.shard, call.deadline.at()).await;
                     stepped_down.map_err(|error| refused_member(&self.shard, error, None))?;
                 }
                 self.node.lifecycle.advance(Phase::Draining);
-                // Clients are leaving. Requests of those that stay are still answered.
-                let left = self.node.tasks.idle(call.deadline.at_most(LEAVE)).await;
+                // Clients are moving to other nodes. Requests that still arrive are answered.
+                let left = self.node.tasks.idle(call.deadline.at_most(DRAIN_TIMEOUT)).await;
                 tracing::info!(left, "the node is drained");
             }
             Ok(v1::DrainResponse {

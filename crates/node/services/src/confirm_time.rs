@@ -1,4 +1,4 @@
-//! ConfirmTime: an operator says that the nodes' clocks are right.
+//! ConfirmTime: an operator confirms that the nodes' clocks are correct.
 
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::random::random;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{Shard, rules};
@@ -34,7 +34,7 @@ impl OnLeader<Service> for v1::RecordConsentRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         let (id, key) = (random()?, random()?);
-        let (_, done) = carry_out(calls, messages::record_consent(self, (id, key))?, call, permit).await?;
+        let (_, done) = execute(calls, messages::record_consent(self, (id, key))?, call, permit).await?;
         Ok(v1::RecordConsentResponse {
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
@@ -42,9 +42,9 @@ impl OnLeader<Service> for v1::RecordConsentRequest {
     }
 }
 
-/// The consents of the person who has this account. Only an account without its own is looked at,
-/// so the usual read takes one row.
-fn of_person(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
+/// The consents of an account, or of the survivor of its merge. The merge is looked up only if the
+/// account has no consents of its own, so the usual read needs one row.
+fn consents_of_person(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
     let mut found = rows.get::<kind::Consents>(id)?;
     if found.is_none()
         && let Some(person) = find_person(rows, id)?.filter(|person| person.id != *id)
@@ -61,7 +61,7 @@ impl Read for v1::ListConsentsRequest {
         let found = fresh.read(|rows| {
             Ok((
                 find_account(rows, &read.account)?,
-                of_person(rows, &read.account)?,
+                consents_of_person(rows, &read.account)?,
             ))
         });
         let (account, consents) = found.await?;
@@ -84,7 +84,7 @@ impl Read for v1::ListConsentsRequest {
     }
 }
 
-/// Refuses a purpose that is not declared, and a caller that it does not name.
+/// Refuses an undeclared purpose, and a caller that the purpose does not list.
 fn require(shard: &Shard, call: &Call, realm: &Realm, name: &str) -> Result<(), Failure> {
     let Some(purpose) = realm.config.purposes.get(name) else {
         let violation = FieldViolation::new("purpose", "is not a purpose that the realm has declared");
@@ -116,7 +116,12 @@ impl Read for v1::BatchGetPurposeKeysRequest {
         };
         let mut names = self.names.into_iter();
         for ids in accounts.chunks(TOGETHER) {
-            for (consents, name) in fresh.read_each(ids, of_person).await?.into_iter().zip(&mut names) {
+            for (consents, name) in fresh
+                .read_each(ids, consents_of_person)
+                .await?
+                .into_iter()
+                .zip(&mut names)
+            {
                 let keys = consents.keys_for(&self.purpose);
                 answer.keys.extend(keys.iter().map(|key| v1::PurposeKey {
                     name: name.clone(),

@@ -1,7 +1,8 @@
 //! The registered consumers of changes: AcknowledgeChanges, ListConsumers and DeleteConsumer.
 //!
-//! A consumer's position is stored as a stamp, because the entry of a purge in the ledger has the
-//! stamp of its change. Unlike a cursor, a stamp also keeps its meaning in a restored cluster.
+//! A consumer's position is stored as a stamp, so that it can be compared with the purges in the
+//! ledger, which have stamps too. Unlike a cursor, a stamp also keeps its meaning in a restored
+//! cluster.
 
 mod proof;
 
@@ -13,7 +14,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_node_write::change::{Basis, Decision};
@@ -53,14 +54,14 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
         let decide = |view: &Arc<dyn View>| {
             let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
             let meant = (&name, cursor.as_ref().map(|cursor| cursor.realm));
-            let known = Known::find(shard, view, meant, (&call.caller, &[Role::Pipeline]))?;
+            let known = KnownRealm::find(shard, view, meant, (&call.caller, &[Role::Pipeline]))?;
             let (number, mut missed) = (known.number(), None);
             let mut row = consumer::read(&**view, number, &self.consumer).map_err(unreadable)?;
             let before = row.stamp.map(|_| row.value.clone());
             if before.is_none() {
                 known.require_in_use()?;
                 require_room(consumer::all(&**view, number).map_err(unreadable)?.len())?;
-                // Receipts compare it with the times of purges.
+                // Receipts compare the registration time with the times of purges.
                 row.value.create_time_ms = shard.group.state().stamp.millis().0;
             }
             if let Some(cursor) = &cursor {
@@ -75,7 +76,7 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
                 return Ok(Decision::keep((number, row.value, missed)));
             }
             let mut mutation = row.mutation();
-            if let Known::Present(found) = &known {
+            if let KnownRealm::Present(found) = &known {
                 mutation.guards.push(realm::guard(found));
             }
             Ok(Decision::write(mutation, (number, row.value, missed))
@@ -87,7 +88,7 @@ impl OnLeader<Service> for v1::AcknowledgeChangesRequest {
             .await?;
         let (number, consumer, missed) = changed.value;
         let gap = missed.map(|missed| gap_text(&self.consumer, &missed));
-        // Programs from before 0.4.0 do not show the response's text.
+        // Logged too, because clients from before 0.4.0 do not show the response's `gap`.
         if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
             tracing::warn!(realm = %name, why, "a consumer has missed a purge");
         }
@@ -137,7 +138,8 @@ fn require_room(consumers: usize) -> Result<(), Problem> {
         .fact("actual", consumers + 1))
 }
 
-/// A receipt must not rest on what one pipeline says about another.
+/// Refuses a caller that does not own the consumer. A receipt must not depend on what one pipeline
+/// claims about another.
 fn require_owner(calls: &Calls, call: &Call, consumer: &Consumer) -> Result<(), Failure> {
     let (caller, owner) = (call.caller.as_str(), &consumer.caller);
     if owner.is_empty() || owner == caller || rules::enforced(&calls.shard)?.is_none() {
@@ -157,7 +159,7 @@ impl Read for v1::ListConsumersRequest {
         let shard = &calls.shard;
         let fresh = fresh_view(shard, &freshness, call.deadline).await?;
         let roles = [Role::Support, Role::Pipeline];
-        let number = Known::find(shard, &fresh.view, (&realm, None), (&call.caller, &roles))?.number();
+        let number = KnownRealm::find(shard, &fresh.view, (&realm, None), (&call.caller, &roles))?.number();
         let all =
             consumer::all(&*fresh.view, number).map_err(|error| shard.stop_on_unreadable_row(&error))?;
         Ok(v1::ListConsumersResponse {
@@ -178,7 +180,7 @@ impl OnLeader<Service> for v1::DeleteConsumerRequest {
         let changed = calls
             .writer
             .change("the consumer", Basis::Acknowledged(call.deadline), |view| {
-                let number = Known::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
+                let number = KnownRealm::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
                 let row = consumer::read(&**view, number, &self.consumer)
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;
                 Ok(row

@@ -8,7 +8,7 @@ use holdfast_accounts::{self as accounts, ItemsDone, View as _, kind};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::{Shard, realms};
@@ -46,8 +46,8 @@ impl CredentialService for Service {
                 let has_secrets = !message.credential_kinds.is_empty();
                 let context = message.context.clone().unwrap_or_default();
                 let mut record = leader_reads::answer(&self.calls, message, &call).await?.decoded();
-                self.sight(&call).limit(&mut record.account);
-                // The audit log has it from this node, also if the leader has answered.
+                self.redactor(&call).redact(&mut record.account);
+                // This node audits the read, even if the leader has answered it.
                 if has_secrets {
                     audit::credentials_read(&self.calls, &call, context, &record.name);
                 }
@@ -70,22 +70,21 @@ impl Read for v1::GetLoginRecordRequest {
     }
 }
 
-/// Carries out a mutation, and returns its outcome with the rows as they are afterwards and their
-/// log index.
-async fn changed(
+/// Executes a mutation. Returns its result, the rows after it, and their log index.
+async fn execute_and_read(
     calls: &Calls,
     mutation: mutations::WriteRequest,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(Done, RowView, u64), Failure> {
-    let (_, done) = carry_out(calls, mutation, call, permit).await?;
+    let (_, done) = execute(calls, mutation, call, permit).await?;
     let view = calls.shard.group.view_at();
     let (view, index) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
     let realm = realms::by_number(&calls.shard, &view, done.realm)?;
     Ok((done, calls.shard.rows(view, realm), index))
 }
 
-/// A credential as it is now, without its secrets. `None`: it was revoked.
+/// The current state of a credential, without its secrets. `None`: it was revoked.
 fn credential(
     shard: &Shard,
     rows: &RowView,
@@ -98,7 +97,7 @@ fn credential(
     Ok(found.map(|credential| messages::to_message(credential, false)))
 }
 
-/// The id of the credential that a mutation adds or replaces.
+/// The ID of the credential that a mutation adds or replaces.
 fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
     match operation {
         accounts::Operation::AddCredential { id, .. } => Some(*id),
@@ -107,7 +106,7 @@ fn credential_of(operation: &accounts::Operation) -> Option<CredentialId> {
     }
 }
 
-fn of_kept(session: Option<&v1::KeptSession>) -> Option<Feature> {
+fn feature_of_kept_session(session: Option<&v1::KeptSession>) -> Option<Feature> {
     session.map(|session| match session.required {
         true => Feature::RequiredSessions,
         false => Feature::Sessions,
@@ -132,7 +131,7 @@ macro_rules! credential_mutations {
                 ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
                     let id = credential_of(&mutation.operation);
-                    let (done, rows, index) = changed(calls, mutation, call, permit).await?;
+                    let (done, rows, index) = execute_and_read(calls, mutation, call, permit).await?;
                     let credential = match id {
                         Some(id) => credential(&calls.shard, &rows, &done.account.id, id)?,
                         None => None,
@@ -150,15 +149,15 @@ macro_rules! credential_mutations {
 
 credential_mutations! {
     AddCredentialRequest => messages::add_credential,
-        |add| of_kept(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
+        |add| feature_of_kept_session(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
     ReplaceCredentialRequest => messages::replace_credential,
-        |new| of_kept(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
+        |new| feature_of_kept_session(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
 }
 
 impl OnLeader<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
         let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
-        of_kept(self.kept_session.as_ref()).max(of_etag)
+        feature_of_kept_session(self.kept_session.as_ref()).max(of_etag)
     }
 
     async fn run(
@@ -167,7 +166,7 @@ impl OnLeader<Service> for v1::RevokeCredentialRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RevokeCredentialResponse, Failure> {
-        let (_, done) = carry_out(calls, messages::revoke_credential(self)?, call, permit).await?;
+        let (_, done) = execute(calls, messages::revoke_credential(self)?, call, permit).await?;
         Ok(v1::RevokeCredentialResponse {
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
@@ -182,7 +181,7 @@ impl OnLeader<Service> for v1::RecordLoginRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RecordLoginResponse, Failure> {
-        Ok(logged_in(calls, messages::record_login(self)?, call, permit)
+        Ok(execute_login(calls, messages::record_login(self)?, call, permit)
             .await?
             .0)
     }
@@ -207,7 +206,7 @@ impl OnLeader<Service> for v1::CompleteLoginRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::CompleteLoginResponse, Failure> {
         let has_session = self.result() == v1::LoginResult::Success;
-        let (recorded, session) = logged_in(calls, messages::complete_login(self)?, call, permit).await?;
+        let (recorded, session) = execute_login(calls, messages::complete_login(self)?, call, permit).await?;
         Ok(v1::CompleteLoginResponse {
             activity: recorded.activity,
             state: recorded.state,
@@ -221,14 +220,14 @@ impl OnLeader<Service> for v1::CompleteLoginRequest {
     }
 }
 
-/// Records a login, and returns what became of its session, too.
-async fn logged_in(
+/// Records a login. Also returns the result of writing its session.
+async fn execute_login(
     calls: &Calls,
     login: mutations::WriteRequest,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(v1::RecordLoginResponse, ItemsDone), Failure> {
-    let (done, rows, index) = changed(calls, login, call, permit).await?;
+    let (done, rows, index) = execute_and_read(calls, login, call, permit).await?;
     let row = rows
         .get::<kind::Activity>(&done.account.id)
         .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;

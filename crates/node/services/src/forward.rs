@@ -1,5 +1,5 @@
-//! ForwardService, on the peer port: carries out requests that other nodes forward, if this node
-//! leads. They forward all mutations, and reads while they lag.
+//! ForwardService, on the peer port: executes the requests that other nodes forward to the leader.
+//! Followers forward all mutations, and also reads while they lag.
 //!
 //! The sending node has authenticated the caller, and this node trusts it, because only nodes of
 //! this cluster can call here. A request is forwarded only once: a node that does not lead refuses
@@ -18,7 +18,7 @@ use holdfast_node_members::{
     applying, fitness, joining, messages, numbering, rebuilding, removal, replicas, roster, zones,
 };
 use holdfast_node_observe::{Observer, overview};
-use holdfast_node_transport::Presented;
+use holdfast_node_transport::PeerCertificate;
 use holdfast_types::{Caller, NodeId};
 use holdfast_wire::internal::forward_service_server::ForwardService;
 use holdfast_wire::internal::{
@@ -42,14 +42,14 @@ impl ForwardService for Service {
         let call = Call {
             caller: Caller::new(message.caller),
             realm: None,
-            certificate: Presented::to_another_node(&message.caller_certificate).map(Arc::new),
+            certificate: PeerCertificate::of_forwarded_call(&message.caller_certificate).map(Arc::new),
             token: None,
             address: None,
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
         let mut running = Forwarded::begin(&self.calls, &message.method, &call.trace);
-        let work = Box::pin(forwarded::carry_out(
+        let work = Box::pin(forwarded::execute(
             &self.calls,
             &message.method,
             message.request,
@@ -70,8 +70,8 @@ impl ForwardService for Service {
             .shard
             .check_sender(request.header.as_ref())
             .map_err(|refusal| {
-                let refusal = joining::to_stranger(&self.shard, refusal);
-                let refusal = removal::tell(&self.shard, request.header.clone(), refusal);
+                let refusal = joining::with_joined_flag(&self.shard, refusal);
+                let refusal = removal::with_removal_notice(&self.shard, request.header.clone(), refusal);
                 rebuilding::with_former_ids(&self.members, refusal).for_node()
             })?;
         Ok(Response::new(report(&self.observer, sender, &request)))
@@ -108,8 +108,8 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
     let status = observer.shard.group.status();
     let applied_index = observer.shard.group.applied_index();
     let reported = request.digest.as_ref().and_then(replicas::from_message);
-    if reported.is_some_and(|reported| replicas::is_news(&observer.members, sender, reported)) {
-        // This node may be the one that is wrong, and must find out.
+    if reported.is_some_and(|reported| replicas::is_new_divergence(&observer.members, sender, reported)) {
+        // The digests differ. This node may be the diverged one, so it starts a comparison too.
         observer.shard.group.doubt();
     }
     let digests = observer.shard.group.digests().into_iter();
@@ -132,7 +132,7 @@ fn report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> Repor
         memory_bytes: usage.memory_bytes,
         alarms: observer
             .alarms
-            .standing()
+            .active()
             .into_iter()
             .map(|alarm| alarm.message)
             .collect(),

@@ -1,4 +1,4 @@
-//! Finds a forwarded request by its name, admits it and carries it out, if this node leads.
+//! Dispatches a forwarded request by its name, then admits and executes it, if this node leads.
 //!
 //! Only the functions in a [`Handler`] know the types of a request. The rest is compiled once for
 //! all methods.
@@ -51,7 +51,7 @@ impl Handler {
             decode: |request| {
                 let message = M::decode(request)?;
                 Ok(Decoded {
-                    realm: message.about(),
+                    realm: message.addressed_realm(),
                     job: Box::new(|calls, call, permit| {
                         Box::pin(
                             async move { Ok(message.run(calls, call, permit).await?.encode_to_vec().into()) },
@@ -62,7 +62,7 @@ impl Handler {
         }
     }
 
-    /// For the read of a node that lags.
+    /// The handler for a read that a lagging node has forwarded.
     fn of_read<M: Read>() -> Self {
         Handler {
             callers: M::CALLERS,
@@ -71,7 +71,7 @@ impl Handler {
             decode: |request| {
                 let message = M::decode(request)?;
                 Ok(Decoded {
-                    realm: message.about(),
+                    realm: message.addressed_realm(),
                     job: Box::new(|calls, call, _| {
                         Box::pin(async move {
                             Ok(message.answer_encoded(calls, call).await?.encode_to_vec().into())
@@ -113,8 +113,8 @@ impl Handler {
     }
 }
 
-/// Carries out the request with this name, and returns its encoded response.
-pub(super) async fn carry_out(
+/// Executes the request with this name, and returns its encoded response.
+pub(super) async fn execute(
     calls: &Calls,
     name: &str,
     request: Bytes,
@@ -129,7 +129,7 @@ pub(super) async fn carry_out(
         reached!("forward.second-hop-refused");
         return Err(shard.not_leader());
     }
-    shard.node.leading_on()?;
+    shard.node.require_not_stopping()?;
     let permit = match handler.work {
         Some(work) => Some(Arc::new(shard.admit(work, request.len())?)),
         None => None,
@@ -146,7 +146,8 @@ pub(super) async fn carry_out(
     access::admit(shard, handler.callers, &call).await?;
     let response = job(calls, &call, permit.clone()).await?;
     if handler.is_read {
-        // A leader that was deposed without noticing knew older rules before the read.
+        // Check again after the barrier: a leader that was deposed without noticing had stale
+        // rules.
         access::admit(shard, handler.callers, &call).await?;
     }
     Ok(response)

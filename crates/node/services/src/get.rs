@@ -10,7 +10,7 @@ use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::holds::HoldRedactor;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::{Likely, TOGETHER};
@@ -23,9 +23,9 @@ use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 use crate::leader_reads::Read;
-use crate::point_reads::{Found, PointRead, Query, Source, Warm};
+use crate::point_reads::{Found, PointRead, Query, ReadContext, Warm};
 
 impl PointRead for v1::GetAccountRequest {
     type Query = GetAccount;
@@ -48,8 +48,8 @@ impl Query for GetAccount {
         Some(&self.mask)
     }
 
-    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
-        Ok(copied(&on.fresh, &self.account, &self.mask).map(|account| found(account, on)))
+    fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
+        Ok(cached_encoding(&on.fresh, &self.account, &self.mask).map(|account| found(account, on)))
     }
 
     fn read(&self, rows: &RowView, _: Millis) -> Result<Self::Rows, EngineError> {
@@ -59,20 +59,20 @@ impl Query for GetAccount {
     fn finish(
         &self,
         rows: Self::Rows,
-        on: &Source<'_>,
+        on: &ReadContext<'_>,
         warm: Warm<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let account = readable(rows).map_err(Problem::not_readable)?;
         let id = account.id.clone();
-        let sight = Sight::of(&on.calls.shard, &on.call.caller, Some(&self.realm));
+        let redactor = HoldRedactor::of(&on.calls.shard, &on.call.caller, Some(&self.realm));
         Ok(found(
-            encoded(&on.fresh, account, &id, &self.mask, sight, warm.is_some()),
+            encoded(&on.fresh, account, &id, &self.mask, redactor, warm.is_some()),
             on,
         ))
     }
 }
 
-fn found(account: Bytes, on: &Source<'_>) -> Found<v1::GetAccountResponse> {
+fn found(account: Bytes, on: &ReadContext<'_>) -> Found<v1::GetAccountResponse> {
     let rest = v1::GetAccountResponse {
         account: None,
         consistency_token: on.token.clone(),
@@ -94,7 +94,7 @@ impl Read for v1::BatchGetAccountsRequest {
         let fresh = fresh_rows(&calls.shard, &read.realm, &read.freshness, call.deadline)
             .await?
             .for_mask(Some(&read.mask));
-        let sight = Sight::of(&calls.shard, &call.caller, Some(&read.realm));
+        let redactor = HoldRedactor::of(&calls.shard, &call.caller, Some(&read.realm));
         let name = |id| messages::account_name(&fresh.realm().id, id);
         let mut answer = Encoded::from(v1::BatchGetAccountsResponse {
             consistency_token: fresh.token(),
@@ -102,15 +102,20 @@ impl Read for v1::BatchGetAccountsRequest {
         });
         let mut bytes = 0;
         for ids in read.accounts.chunks(TOGETHER) {
-            if bytes >= ANSWER_BYTES {
+            if bytes >= RESPONSE_BYTES_MAX {
                 answer.rest.unread_names.extend(ids.iter().map(name));
                 continue;
             }
-            for (id, account) in ids.iter().zip(each(&fresh, ids, &read.mask, sight).await?) {
-                let is_full = bytes >= ANSWER_BYTES;
+            for (id, account) in ids
+                .iter()
+                .zip(encoded_accounts(&fresh, ids, &read.mask, redactor).await?)
+            {
+                let is_full = bytes >= RESPONSE_BYTES_MAX;
                 bytes += account.as_ref().map_or(0, Bytes::len);
                 match account {
-                    Some(account) if !is_full && (bytes <= ANSWER_BYTES || answer.accounts.is_empty()) => {
+                    Some(account)
+                        if !is_full && (bytes <= RESPONSE_BYTES_MAX || answer.accounts.is_empty()) =>
+                    {
                         answer.accounts.push(account);
                     }
                     None if !is_full => answer.rest.not_found_names.push(name(id)),
@@ -122,14 +127,14 @@ impl Read for v1::BatchGetAccountsRequest {
     }
 }
 
-/// The encoded accounts with these ids, if they can be read.
-async fn each(
+/// The encoded accounts with these IDs. `None` for each one that is absent or deleted.
+async fn encoded_accounts(
     fresh: &FreshRows<'_>,
     ids: &[AccountId],
     mask: &ReadMask,
-    sight: Sight<'_>,
+    redactor: HoldRedactor<'_>,
 ) -> Result<Vec<Option<Bytes>>, Failure> {
-    let mut all: Vec<_> = ids.iter().map(|id| copied(fresh, id, mask)).collect();
+    let mut all: Vec<_> = ids.iter().map(|id| cached_encoding(fresh, id, mask)).collect();
     let others: Vec<usize> = (0..ids.len()).filter(|at| all[*at].is_none()).collect();
     let found = fresh.read_each(&others, |rows, at| accounts::read_account(rows, &ids[*at]));
     for (found, at) in found.await?.into_iter().zip(others) {
@@ -137,13 +142,13 @@ async fn each(
         // different case.
         all[at] = readable(found)
             .ok()
-            .map(|account| encoded(fresh, account, &ids[at], mask, sight, true));
+            .map(|account| encoded(fresh, account, &ids[at], mask, redactor, true));
     }
     Ok(all)
 }
 
-/// The account that is stored under exactly this id, if the cache has it encoded.
-fn copied(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Bytes> {
+/// The cached encoding of the account that is stored under exactly this ID, if there is one.
+fn cached_encoding(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Bytes> {
     let key = mask
         .selects_all()
         .then(|| schema::account::key(fresh.realm(), id))?;
@@ -152,23 +157,24 @@ fn copied(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Byte
     Some(account)
 }
 
-/// Encodes an account under the name of `id`, and may offer it to the cache.
+/// Encodes an account under the name of `id`. Caches the encoding if `may_cache` and it is
+/// reusable.
 fn encoded(
     fresh: &FreshRows<'_>,
     account: Account,
     id: &AccountId,
     mask: &ReadMask,
-    sight: Sight<'_>,
+    redactor: HoldRedactor<'_>,
     may_cache: bool,
 ) -> Bytes {
     let realm = fresh.realm();
     let is_as_stored = account.id == *id;
-    // What a merged account shows depends on the row of its survivor, too. What a held one shows
-    // depends on the caller.
+    // Not reusable: a merged account also depends on its survivor's row, and a held account is
+    // redacted per caller.
     let is_reusable =
         is_as_stored && mask.selects_all() && account.merge.is_none() && account.legal_holds.is_empty();
     let mut message = mask.apply(messages::to_message(&realm.id, account));
-    sight.limit([&mut message]);
+    redactor.redact([&mut message]);
     if !is_as_stored {
         message.name = messages::account_name(&realm.id, id);
     }

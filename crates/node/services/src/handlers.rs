@@ -6,21 +6,21 @@ use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::access::shown::{Oversight, Shows};
+use holdfast_node_calls::access::disclosure::{Discloses, DisclosurePolicy};
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::{self, OnLeader};
-use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::holds::HoldRedactor;
 use holdfast_types::Rejection;
 use tonic::Request;
 
 use super::Service;
-use super::frame::{Answer, Frame};
+use super::call_group::{Answer, CallGroup};
 use crate::leader_reads::{self, Read};
-use crate::point_reads::{self, PointRead, Ready};
+use crate::point_reads::{self, PointRead, ReadyResponse};
 
 /// Declares handlers in the `impl` of a service: `read list_items(ListItemsRequest);`, the same
-/// with `point_read`, or `mutate put_item(PutItemRequest), check;` with the function that checks
-/// the request's form.
+/// with `point_read`, or `mutate put_item(PutItemRequest), check;` with the function that validates
+/// the request.
 ///
 /// They have the signature that `async_trait` gives. They are not `async`, because the compiler
 /// would prove for each one again that the whole node is `Sync`.
@@ -29,7 +29,7 @@ macro_rules! handlers {
         fn $name<'s: 'a, 'a>(
             &'s self,
             request: tonic::Request<v1::$request>,
-        ) -> super::frame::Answer<'a, <v1::$request as holdfast_node_calls::forwardable::Forwardable>::Response> {
+        ) -> super::call_group::Answer<'a, <v1::$request as holdfast_node_calls::forwardable::Forwardable>::Response> {
             self.$way(request $(, $check)?)
         }
     )*};
@@ -37,8 +37,8 @@ macro_rules! handlers {
 pub(super) use handlers;
 
 impl Service {
-    /// Runs a call that changes something: has the leader carry it out.
-    pub(super) fn mutate<Layer, M: OnLeader<Layer> + Shows + Rpc, Checked: 'static>(
+    /// Runs a mutating call, which the leader executes.
+    pub(super) fn mutate<Layer, M: OnLeader<Layer> + Discloses + Rpc, Checked: 'static>(
         &self,
         request: Request<M>,
         check: fn(M) -> Result<Checked, Rejection>,
@@ -46,48 +46,53 @@ impl Service {
         // Not an async closure, whose future would have a second copy of the message.
         self.call(request, move |message: M, call, permit| async move {
             // A malformed request is refused even if there is no leader. The leader itself
-            // validates the request when it carries it out.
+            // validates the request when it executes it.
             let leadership = self.shard.leadership();
             if !(leadership.is_me && leadership.ready) {
                 check(message.clone())?;
             }
-            let oversight = Oversight::of(&self.calls, &call, message.reach())?;
-            let _reserved = oversight
-                .map(|oversight| oversight.before_change(&self.calls, &call))
+            let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
+            let _reserved = policy
+                .map(|policy| policy.before_change(&self.calls, &call))
                 .transpose()?;
             let mut response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
-            M::limit(&mut response, self.sight(&call));
-            if let Some(oversight) = oversight {
-                oversight.changed(&self.calls, &call, M::METHOD, &message.shown(&response));
+            M::redact(&mut response, self.redactor(&call));
+            if let Some(policy) = policy {
+                policy.changed(
+                    &self.calls,
+                    &call,
+                    M::METHOD,
+                    &message.disclosed_accounts(&response),
+                );
             }
             Ok(response)
         })
     }
 
-    /// Runs a call that reads. If this node lags behind the leader, the leader answers.
-    pub(super) fn read<M: Read + Shows + Rpc>(&self, request: Request<M>) -> Answer<'_, M::Response> {
+    /// Runs a read. If this node lags behind the leader, the leader may answer it.
+    pub(super) fn read<M: Read + Discloses + Rpc>(&self, request: Request<M>) -> Answer<'_, M::Response> {
         self.read_as(request, Encoded::decoded)
     }
 
     /// Like [`Service::read`], for a handler that can send encoded accounts.
-    pub(super) fn read_as<M: Read + Shows + Rpc, T: Send + 'static>(
+    pub(super) fn read_as<M: Read + Discloses + Rpc, T: Send + 'static>(
         &self,
         request: Request<M>,
         form: fn(Encoded<M::Response>) -> T,
     ) -> Answer<'_, T> {
         self.call(request, move |message: M, call, permit| async move {
             let _permit = permit;
-            let oversight = Oversight::of(&self.calls, &call, message.reach())?;
-            let overseen = oversight.map(|oversight| (oversight, Box::new(message.clone())));
+            let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
+            let with_policy = policy.map(|policy| (policy, Box::new(message.clone())));
             let response = leader_reads::answer(&self.calls, message, &call).await?;
-            let overseen = overseen
+            let with_policy = with_policy
                 .as_ref()
-                .map(|(oversight, message)| (*oversight, &**message));
-            shown_under::<M>(&self.calls, &call, overseen, response).map(form)
+                .map(|(policy, message)| (*policy, &**message));
+            disclose_under::<M>(&self.calls, &call, with_policy, response).map(form)
         })
     }
 
-    /// Runs a point read that has come alone, as a batch of one.
+    /// Runs an unbatched point read, as a batch of one.
     pub(super) fn point_read<M: PointRead>(&self, request: Request<M>) -> Answer<'_, M::Response> {
         self.point_read_as(request, Encoded::decoded)
     }
@@ -101,11 +106,14 @@ impl Service {
         Box::pin(async move {
             let (metadata, extensions, message) = request.into_parts();
             let head = Request::from_parts(metadata, extensions, ());
-            let (mut call, way) = self.identify(M::METHOD, head).await?;
+            let (mut call, arrival) = self.identify(M::METHOD, head).await?;
             call.realm = message.realm();
             let (traces, mut only) = (vec![call.trace.clone()], None);
-            let frame = Frame::begin(&self.calls, M::METHOD, call, way, traces);
-            point_reads::answer_all(frame, &[message], &mut |_, answer| only.replace(answer).is_some()).await;
+            let call_group = CallGroup::begin(&self.calls, M::METHOD, call, arrival, traces);
+            point_reads::answer_all(call_group, &[message], &mut |_, answer| {
+                only.replace(answer).is_some()
+            })
+            .await;
             Ok(only
                 .expect("each call gets an answer")?
                 .map(|ready| form(ready.into_response())))
@@ -113,41 +121,35 @@ impl Service {
     }
 }
 
-/// What the caller of a read may see of its response. Counts and records the accounts in it.
-pub(super) fn shown<M: Shows + Rpc>(
+/// Redacts the response of a read for its caller, and counts and audits the accounts in it.
+pub(super) fn disclose<M: Discloses + Rpc>(
     calls: &Calls,
     call: &Call,
     message: &M,
-    response: Ready<M::Response>,
-) -> Result<Ready<M::Response>, Failure> {
-    let oversight = Oversight::of(calls, call, message.reach())?;
-    if oversight.is_none() && matches!(response, Ready::Bytes(_)) {
+    response: ReadyResponse<M::Response>,
+) -> Result<ReadyResponse<M::Response>, Failure> {
+    let policy = DisclosurePolicy::of(calls, call, message.selection())?;
+    if policy.is_none() && matches!(response, ReadyResponse::Bytes(_)) {
         return Ok(response);
     }
-    shown_under(
-        calls,
-        call,
-        oversight.zip(Some(message)),
-        response.into_response(),
-    )
-    .map(Ready::from)
+    disclose_under(calls, call, policy.zip(Some(message)), response.into_response()).map(ReadyResponse::from)
 }
 
-fn shown_under<M: Shows + Rpc>(
+fn disclose_under<M: Discloses + Rpc>(
     calls: &Calls,
     call: &Call,
-    overseen: Option<(Oversight, &M)>,
+    with_policy: Option<(DisclosurePolicy, &M)>,
     mut response: Encoded<M::Response>,
 ) -> Result<Encoded<M::Response>, Failure> {
-    // `get` has done this for the accounts that it has encoded.
-    M::limit(
+    // `get` has already redacted the accounts that it encoded.
+    M::redact(
         &mut response.rest,
-        Sight::of(&calls.shard, &call.caller, call.realm.as_ref()),
+        HoldRedactor::of(&calls.shard, &call.caller, call.realm.as_ref()),
     );
-    let Some((oversight, message)) = overseen else {
+    let Some((policy, message)) = with_policy else {
         return Ok(response);
     };
     let response = response.decoded();
-    oversight.read(calls, call, M::METHOD, &message.shown(&response))?;
+    policy.read(calls, call, M::METHOD, &message.disclosed_accounts(&response))?;
     Ok(response.into())
 }

@@ -1,15 +1,15 @@
 //! ListAccountChanges: one account's changes, newest first.
 //!
-//! The account's row has the stamp of its last change, and each change the stamp of the one before.
-//! The changes that release 0.1.0 recorded lack it, and are searched for in the change log, a
-//! limited number of rows per page. The changes of its items form a second chain, which begins at
-//! its inventory.
+//! The changes form a linked list: the account's row has the stamp of its last change, and each
+//! change has the stamp of the previous one. Changes recorded by release 0.1.0 lack this link, so
+//! the change log is scanned for them, a limited number of rows per page. The changes of the
+//! account's items form a second list, which begins at its inventory.
 
 use holdfast_accounts::{self as accounts, Versioned, View as _, kind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::collections::{self, Use};
-use holdfast_node_shard::reads::ROWS_PER_TURN;
+use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{SHARD, Shard};
 use holdfast_node_streams::changes::to_message;
@@ -22,9 +22,9 @@ use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 
-/// One page.
+/// Reads one page of an account's changes.
 pub(super) async fn page(
     shard: &Shard,
     list: ListAccountChanges,
@@ -51,7 +51,7 @@ pub(super) async fn page(
         ..v1::ListAccountChangesResponse::default()
     };
     let mut bytes = 0;
-    let mut searches = shard.node.config.limits.scan_budget_rows / ROWS_PER_TURN;
+    let mut searches = shard.node.config.limits.scan_budget_rows / ROWS_PER_YIELD;
     let newest = if list.of_items {
         let inventory = fresh
             .read(|rows| rows.get::<kind::Inventory>(&account.id))
@@ -64,12 +64,12 @@ pub(super) async fn page(
     let may_read =
         |collection: &str| collections::require(shard, &call.caller, realm, collection, Use::Read).is_ok();
     while let Some(place) = next {
-        let full = answer.changes.len() >= list.page_size || bytes >= ANSWER_BYTES;
+        let full = answer.changes.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
         if full || searches == 0 || deadline.passed() {
             answer.next_page_token = cursor::encode_page(&list.name, place);
             break;
         }
-        let older = log.older(realm.number, &account.id, list.of_items, place, ROWS_PER_TURN);
+        let older = log.older(realm.number, &account.id, list.of_items, place, ROWS_PER_YIELD);
         next = match older.map_err(unreadable)? {
             Found::Change(change, older) => {
                 let mut change = to_message(&realm.id, *change, Some(&account));

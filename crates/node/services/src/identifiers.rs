@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
@@ -55,7 +55,7 @@ impl OnLeader<Service> for v1::ReleaseIdentifierRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::ReleaseIdentifierResponse, Failure> {
-        let (_, done) = carry_out(calls, messages::release_identifier(self)?, call, permit).await?;
+        let (_, done) = execute(calls, messages::release_identifier(self)?, call, permit).await?;
         Ok(v1::ReleaseIdentifierResponse {
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
@@ -72,7 +72,7 @@ impl OnLeader<Service> for v1::RedeemVerificationCodeRequest {
     ) -> Result<v1::RedeemVerificationCodeResponse, Failure> {
         let mutation = messages::redeem_verification_code(self)?;
         let mask = mutation.mask.clone();
-        let (realm, done) = carry_out(calls, mutation, call, permit).await?;
+        let (realm, done) = execute(calls, mutation, call, permit).await?;
         Ok(v1::RedeemVerificationCodeResponse {
             account: Some(mask.apply(account_messages::to_message(&realm, done.account))),
             revision: done.revision,
@@ -103,7 +103,7 @@ impl OnLeader<Service> for v1::CreateVerificationCodeRequest {
                 "the request does not create a code",
             ));
         };
-        let (_, done) = carry_out(calls, mutation, call, permit).await?;
+        let (_, done) = execute(calls, mutation, call, permit).await?;
         let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
         let (view, index) = calls.shard.group.view_at().map_err(unreadable)?;
         let realm = realms::by_number(&calls.shard, &view, done.realm)?;

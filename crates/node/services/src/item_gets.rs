@@ -1,4 +1,4 @@
-//! GetItem and LookupItem. The latter is the check of a session.
+//! GetItem and LookupItem. LookupItem is how sessions are checked.
 
 use holdfast_accounts::{self as accounts, Keyed, View as _};
 use holdfast_api::encoded::Encoded;
@@ -16,8 +16,8 @@ use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
-use crate::item_reads::{allow, declared, find, invalid, readable, realm_of};
-use crate::point_reads::{Found, PointRead, Query, Ready, Source, Warm};
+use crate::item_reads::{declared_collection, find, invalid, readable, realm_of, require_readable};
+use crate::point_reads::{Found, PointRead, Query, ReadContext, ReadyResponse, Warm};
 
 impl PointRead for v1::GetItemRequest {
     type Query = GetItems;
@@ -40,8 +40,8 @@ impl Query for GetItems {
         None
     }
 
-    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
-        allow(on.calls, on.call, &on.fresh, self, |_| "name".to_owned()).map(|()| None)
+    fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
+        require_readable(on.calls, on.call, &on.fresh, self, |_| "name".to_owned()).map(|()| None)
     }
 
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError> {
@@ -51,7 +51,7 @@ impl Query for GetItems {
     fn finish(
         &self,
         rows: Self::Rows,
-        on: &Source<'_>,
+        on: &ReadContext<'_>,
         _: Warm<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (account, item) = readable(rows)?;
@@ -79,7 +79,7 @@ impl PointRead for v1::LookupItemRequest {
     }
 
     fn feature(&self) -> Option<Feature> {
-        // A node of the release before would leave the account out.
+        // A node of the previous release would ignore the mask, and omit the account.
         self.read_mask.is_some().then_some(Feature::Sessions)
     }
 }
@@ -98,9 +98,9 @@ impl Query for LookupItem {
         self.mask.as_ref()
     }
 
-    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
+    fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
         let (shard, name) = (&on.calls.shard, &self.place.collection);
-        let rules = declared(&on.fresh, name, false, || "collection".to_owned())?;
+        let rules = declared_collection(&on.fresh, name, false, || "collection".to_owned())?;
         collections::require(shard, &on.call.caller, on.fresh.realm(), name, Use::Read)?;
         if rules.of_realm.is_some() {
             let why = format!("\"{name}\" belongs to the realm, so get its items with `-` as the account");
@@ -116,7 +116,7 @@ impl Query for LookupItem {
         let of_this_call = (&on.token, || timestamp(on.check_time()));
         let known = shard.lookups.get(&on.fresh, &self.place, on.clock, of_this_call);
         Ok(known.map(|(bytes, end)| Found {
-            response: Ready::Bytes(bytes),
+            response: ReadyResponse::Bytes(bytes),
             end,
         }))
     }
@@ -133,7 +133,7 @@ impl Query for LookupItem {
     fn finish(
         &self,
         (keyed, account): Self::Rows,
-        on: &Source<'_>,
+        on: &ReadContext<'_>,
         warm: Warm<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (id, account_state, item) = match keyed {

@@ -14,7 +14,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::collections::{self, Use};
-use holdfast_node_shard::reads::ROWS_PER_TURN;
+use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::TOGETHER;
@@ -30,10 +30,11 @@ use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 use crate::leader_reads::Read;
 
-/// A page ends when this much of its call's time is left, so that a slow scan still makes progress.
+/// A page ends when only this much time is left before the deadline, so that a slow scan still
+/// makes progress.
 const LEFT_MIN: Duration = Duration::from_millis(100);
 
 /// The realm of a get.
@@ -44,9 +45,9 @@ pub(super) fn realm_of(get: &GetItems) -> RealmId {
     }
 }
 
-/// Refuses a get unless its caller may read all its collections. `field` names the key at a
-/// position.
-pub(super) fn allow(
+/// Refuses a get unless its caller may read all its collections. `field` gives the field path of
+/// the key at an index, for errors.
+pub(super) fn require_readable(
     calls: &Calls,
     call: &Call,
     fresh: &FreshRows<'_>,
@@ -58,7 +59,7 @@ pub(super) fn allow(
         let collection = &key.place.collection;
         let is_dash = key.account.is_realm();
         if checked.replace((collection, is_dash)) != Some((collection, is_dash)) {
-            let rules = declared(fresh, collection, !is_dash, || field(at))?;
+            let rules = declared_collection(fresh, collection, !is_dash, || field(at))?;
             collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
             if is_dash && !rules.unique_keys && rules.of_realm.is_none() {
                 let why = format!(
@@ -76,7 +77,7 @@ pub(super) fn invalid(field: impl Into<String>, why: impl Into<String>) -> Rejec
 }
 
 /// The rules of the collection that a request names. `in_account`: it also names an account.
-pub(super) fn declared<'f>(
+pub(super) fn declared_collection<'f>(
     fresh: &'f FreshRows<'_>,
     collection: &str,
     in_account: bool,
@@ -107,7 +108,7 @@ pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found
     )
 }
 
-/// What an account has, or why its items cannot be read.
+/// The value found in an account, or the error that explains why its items cannot be read.
 pub(super) fn readable<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     match found {
         Found::In(account, value) => Ok((account, value)),
@@ -120,7 +121,7 @@ impl Read for v1::GetCollectionRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let (realm, freshness) = messages::get_collection(&self)?;
         let fresh = fresh_rows(&calls.shard, &realm, &freshness, call.deadline).await?;
-        let rules = declared(&fresh, &self.collection, false, || "collection".to_owned())?;
+        let rules = declared_collection(&fresh, &self.collection, false, || "collection".to_owned())?;
         let require =
             |how| collections::require(&calls.shard, &call.caller, fresh.realm(), &self.collection, how);
         require(Use::Write).or_else(|_| require(Use::Read))?;
@@ -136,7 +137,7 @@ impl Read for v1::BatchGetItemsRequest {
         let get = messages::batch_get_items(&self)?;
         loop {
             let fresh = fresh_rows(&calls.shard, &realm_of(&get), &get.freshness, call.deadline).await?;
-            allow(calls, call, &fresh, &get, |at| format!("names[{at}]"))?;
+            require_readable(calls, call, &fresh, &get, |at| format!("names[{at}]"))?;
             let (answer, end) = batch(&fresh, &get, &self.names).await?;
             if fresh.may_serve(end).await? {
                 return Ok(answer);
@@ -145,7 +146,7 @@ impl Read for v1::BatchGetItemsRequest {
     }
 }
 
-/// The answer to a batch, and when the first of its items expires.
+/// The response to BatchGetItems, and the earliest expiry of its items.
 async fn batch(
     fresh: &FreshRows<'_>,
     get: &GetItems,
@@ -158,14 +159,14 @@ async fn batch(
     };
     let (mut names, mut bytes) = (names.iter().cloned(), 0);
     for keys in get.keys.chunks(TOGETHER) {
-        if bytes > ANSWER_BYTES {
+        if bytes > RESPONSE_BYTES_MAX {
             break;
         }
         let found = fresh.read_each(keys, |rows, key| find(rows, key, clock));
         for ((found, key), name) in found.await?.into_iter().zip(keys).zip(&mut names) {
             match found {
                 Found::In(owner, Some(item)) => {
-                    end = first_end(end, &item);
+                    end = earliest_expiry(end, &item);
                     let shown = if key.account.is_realm() {
                         messages::item_name(&get.realm, &owner, &key.place)
                     } else {
@@ -176,7 +177,7 @@ async fn batch(
                         answer.check_time = Some(time::timestamp(clock.max(fresh.now())));
                     }
                     bytes += item.encoded_len();
-                    match bytes <= ANSWER_BYTES {
+                    match bytes <= RESPONSE_BYTES_MAX {
                         true => answer.items.push(item),
                         false => answer.unread_names.push(name),
                     }
@@ -190,7 +191,7 @@ async fn batch(
     Ok((answer, end))
 }
 
-fn first_end(so_far: Option<Millis>, item: &Item) -> Option<Millis> {
+fn earliest_expiry(so_far: Option<Millis>, item: &Item) -> Option<Millis> {
     so_far.into_iter().chain(item.expire_time).min()
 }
 
@@ -202,7 +203,8 @@ impl Read for v1::ListItemsRequest {
             let mut owner = list.account.clone();
             if let Some(collection) = &list.collection {
                 if collection != HELD_ITEMS {
-                    let rules = declared(&fresh, collection, owner.is_some(), || "parent".to_owned())?;
+                    let rules =
+                        declared_collection(&fresh, collection, owner.is_some(), || "parent".to_owned())?;
                     owner = owner.or(rules.of_realm.map(|_| AccountId::realm()));
                 }
                 collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
@@ -239,7 +241,8 @@ impl Read for v1::ListItemsRequest {
     }
 }
 
-/// Records for each account that what its legal holds keep was read, as GetHeldAccount does.
+/// Audits, for each account, that the items preserved by its legal holds were read, as
+/// GetHeldAccount does.
 async fn record_held(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
     let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
     let owners = items.iter().map(|item| messages::account_of(&item.name));
@@ -268,17 +271,17 @@ struct Page<'a> {
     list: &'a ListItems,
     /// The account that the scan has reached, and its inventory.
     owner: Option<(AccountId, Inventory)>,
-    /// The account that was last asked for a legal hold, and whether it has one.
+    /// Caches whether the last checked account has a legal hold.
     held: Option<(AccountId, bool)>,
 }
 
 impl Page<'_> {
-    /// The page, and when the first of its items expires.
+    /// Reads the page. Also returns the earliest expiry of its items.
     async fn read(mut self) -> Result<(v1::ListItemsResponse, Option<Millis>), Failure> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
         let has_uncopied = match &account {
-            Some(id) => self.shows_uncopied(id).await?,
+            Some(id) => self.includes_uncopied_held_items(id).await?,
             None => false,
         };
         let scope = match (&account, &list.collection) {
@@ -306,31 +309,31 @@ impl Page<'_> {
             let Scanned { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             scanned += 1;
             if let Some((key, item)) = item
-                && let Some((key, item)) = self.shown(key, item).await?
+                && let Some((key, item)) = self.listed(key, item).await?
             {
-                end = first_end(end, &item);
+                end = earliest_expiry(end, &item);
                 let name = messages::item_name(&list.realm, &key.account, &key.place);
                 let item = fresh.item_message(name, &key.place, item);
                 bytes += item.encoded_len();
                 answer.items.push(item);
             }
-            let is_full = answer.items.len() >= list.page_size || bytes >= ANSWER_BYTES;
+            let is_full = answer.items.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
             let is_spent =
                 scanned >= shard.node.config.limits.scan_budget_rows || self.call.deadline.left() < LEFT_MIN;
             if (is_full || is_spent) && rows.peek().is_some() {
                 answer.next_page_token = list.token_after(fresh.realm(), &position);
                 break;
             }
-            if scanned.is_multiple_of(ROWS_PER_TURN) {
+            if scanned.is_multiple_of(ROWS_PER_YIELD) {
                 fresh.pause(bytes).await?;
             }
         }
         Ok((answer, end))
     }
 
-    /// A stored item as the list shows it, if it does.
-    async fn shown(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
-        if key.place.is_internal() || !self.shows_uncopied(&key.account).await? {
+    /// A stored item as the list returns it. `None`: the list omits it.
+    async fn listed(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
+        if key.place.is_internal() || !self.includes_uncopied_held_items(&key.account).await? {
             return Ok(self.has(&key, &item).await?.then_some((key, item)));
         }
         let clock = self.clock;
@@ -343,9 +346,9 @@ impl Page<'_> {
         Ok(is_wanted.then_some((ItemKey { place, ..key }, copy)))
     }
 
-    /// Whether this is a list of what the account's holds keep. A hold copies an item only when its
-    /// row is removed, which for an ended session can be days later. So such rows count, too.
-    async fn shows_uncopied(&mut self, account: &AccountId) -> Result<bool, Failure> {
+    /// Whether the list must include ended items that a legal hold has not copied yet. A hold
+    /// copies an item only when its row is removed, which for an ended session can be days later.
+    async fn includes_uncopied_held_items(&mut self, account: &AccountId) -> Result<bool, Failure> {
         if self.list.collection.as_deref() != Some(HELD_ITEMS) {
             return Ok(false);
         }
@@ -357,7 +360,7 @@ impl Page<'_> {
         Ok(self.held.as_ref().is_some_and(|(_, is_held)| *is_held))
     }
 
-    /// The inventory of an account whose items are at rest.
+    /// The inventory of an account. Fails while a merge is moving its items.
     async fn inventory(&mut self, account: &AccountId) -> Result<Option<&Inventory>, Failure> {
         if self.owner.as_ref().is_none_or(|(id, _)| id != account) {
             let inventory = self.fresh.read(|rows| {
@@ -376,7 +379,7 @@ impl Page<'_> {
     /// Whether a stored item belongs to the list.
     async fn has(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Failure> {
         let ItemKey { account, place } = key;
-        // An export lists all collections, and its import must bring back no session.
+        // An export lists all collections, and importing it must not revive sessions.
         let is_wanted = match &self.list.collection {
             Some(name) => *name == place.collection,
             None => !place.is_internal() && !self.fresh.realm().config.has_sessions_in(&place.collection),

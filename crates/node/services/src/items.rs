@@ -1,4 +1,4 @@
-//! ItemService, and its changes. Each is a transaction. `item_gets` and `item_reads` have
+//! ItemService and its writes, each of which is a transaction. `item_gets` and `item_reads` have
 //! the reads, and `sessions` has EndSession.
 
 use std::future::ready;
@@ -10,7 +10,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{carry_out, carry_out_all, requests_of};
+use holdfast_node_calls::mutations::{execute, execute_all, requests_of};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::Done;
 use holdfast_types::{Feature, Item, RealmId};
@@ -21,8 +21,8 @@ use holdfast_wire::v1::item_service_server::ItemService;
 use prost::Message;
 
 use super::Service;
-use super::account::ANSWER_BYTES;
-use super::batch::all_results;
+use super::account::RESPONSE_BYTES_MAX;
+use super::batch::results_or_batch_failure;
 use super::handlers::handlers;
 
 impl ItemService for Service {
@@ -46,18 +46,18 @@ impl ItemService for Service {
     }
 }
 
-/// What the response to a transaction needs of its request.
-struct Asked {
+/// The parts of a transaction's request that are needed to build its response.
+struct ResponseShape {
     /// The mask of the account. `None`: the account does not change, and is not returned.
     mask: Option<ReadMask>,
-    /// Whether it has `-` in place of the account.
+    /// Whether the request has `-` in place of the account, so the item's key selects it.
     by_key: bool,
 }
 
-impl Asked {
+impl ResponseShape {
     fn of(mutation: &mutations::WriteRequest) -> Self {
         let transaction = mutation.operation.transaction();
-        Asked {
+        ResponseShape {
             mask: transaction
                 .filter(|one| one.changes_account() || one.creates())
                 .map(|_| mutation.mask.clone()),
@@ -82,11 +82,11 @@ macro_rules! item_mutations {
                     permit: Option<Arc<Permit>>,
                 ) -> Result<Self::Response, Failure> {
                     let mutation = transactions::$convert(self)?;
-                    let asked = Asked::of(&mutation);
-                    let (realm, done) = carry_out(calls, mutation, call, permit).await?;
+                    let shape = ResponseShape::of(&mutation);
+                    let (realm, done) = execute(calls, mutation, call, permit).await?;
                     let token = calls.shard.token(done.realm, done.index);
-                    let respond: fn(&RealmId, Asked, Done, Bytes) -> Self::Response = $respond;
-                    Ok(respond(&realm, asked, done, token))
+                    let respond: fn(&RealmId, ResponseShape, Done, Bytes) -> Self::Response = $respond;
+                    Ok(respond(&realm, shape, done, token))
                 }
             }
         )*
@@ -122,14 +122,14 @@ fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
         .max()
 }
 
-fn slid(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::SlideSessionResponse {
+fn slid(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::SlideSessionResponse {
     v1::SlideSessionResponse {
         expire_time: done.items.expire_time.map(time::timestamp),
         consistency_token,
     }
 }
 
-fn rotated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::RotateSessionResponse {
+fn rotated(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::RotateSessionResponse {
     v1::RotateSessionResponse {
         account_id: done.account.id.to_string(),
         etag: done.items.revision.to_string(),
@@ -138,7 +138,7 @@ fn rotated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::R
     }
 }
 
-fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
+fn put(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::PutItemResponse {
     v1::PutItemResponse {
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
@@ -146,7 +146,7 @@ fn put(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::PutIt
     }
 }
 
-fn updated(_: &RealmId, _: Asked, done: Done, consistency_token: Bytes) -> v1::UpdateItemResponse {
+fn updated(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::UpdateItemResponse {
     v1::UpdateItemResponse {
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
@@ -158,7 +158,12 @@ fn taken_item(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
     items::to_message(items::item_name(realm, &key.account, &key.place), item)
 }
 
-fn taken(realm: &RealmId, _: Asked, mut done: Done, consistency_token: Bytes) -> v1::TakeItemResponse {
+fn taken(
+    realm: &RealmId,
+    _: ResponseShape,
+    mut done: Done,
+    consistency_token: Bytes,
+) -> v1::TakeItemResponse {
     let state = (!done.account.id.is_realm()).then(|| accounts::state(done.account.state()));
     v1::TakeItemResponse {
         item: done.taken.pop().map(|one| taken_item(realm, one)),
@@ -170,11 +175,11 @@ fn taken(realm: &RealmId, _: Asked, mut done: Done, consistency_token: Bytes) ->
 
 fn incremented(
     realm: &RealmId,
-    asked: Asked,
+    shape: ResponseShape,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::IncrementItemResponse {
-    let found = Some(&done.account.id).filter(|id| asked.by_key && !id.is_realm());
+    let found = Some(&done.account.id).filter(|id| shape.by_key && !id.is_realm());
     v1::IncrementItemResponse {
         account: found
             .map(|id| accounts::account_name(realm, id))
@@ -186,12 +191,17 @@ fn incremented(
     }
 }
 
-fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Bytes) -> v1::TransactResponse {
+fn transacted(
+    realm: &RealmId,
+    shape: ResponseShape,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::TransactResponse {
     let parts = done.items.parts.iter().map(|part| v1::TransactionPartResult {
         item_etag: part.item_revision.to_string(),
         revision: part.revision,
     });
-    // A retry could not return these two fields.
+    // The request record lacks these two fields, so a retry could not return them.
     let taken = done.taken.into_iter().map(|one| v1::Item {
         etag: String::new(),
         expire_time: None,
@@ -199,7 +209,7 @@ fn transacted(realm: &RealmId, asked: Asked, done: Done, consistency_token: Byte
     });
     let mut response = v1::TransactResponse {
         taken: taken.collect(),
-        account: asked
+        account: shape
             .mask
             .map(|mask| mask.apply(accounts::to_message(realm, done.account))),
         parts: parts.collect(),
@@ -226,21 +236,25 @@ impl OnLeader<Service> for v1::BatchTransactRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         let all = transactions::batch_transact(self)?;
-        let asked: Vec<Option<Asked>> = all.iter().map(|one| one.as_ref().ok().map(Asked::of)).collect();
+        let shape: Vec<Option<ResponseShape>> = all
+            .iter()
+            .map(|one| one.as_ref().ok().map(ResponseShape::of))
+            .collect();
         let requests = requests_of(&calls.writer, all, call).await?;
-        let answers = all_results(carry_out_all(calls, requests, call, permit, Box::pin(ready(()))).await?)?;
+        let answers =
+            results_or_batch_failure(execute_all(calls, requests, call, permit, Box::pin(ready(()))).await?)?;
         let mut response = v1::BatchTransactResponse::default();
         let (mut bytes, mut newest) = (0, None);
-        for (answer, asked) in answers.into_iter().zip(asked) {
+        for (answer, shape) in answers.into_iter().zip(shape) {
             let mut result = v1::BatchTransactResult::default();
             match answer {
                 Ok((realm, done)) => {
                     newest = newest.max(Some((done.index, done.realm)));
-                    let one = asked.map(|asked| transacted(&realm, asked, done, Bytes::new()));
+                    let one = shape.map(|shape| transacted(&realm, shape, done, Bytes::new()));
                     bytes += one.as_ref().map_or(0, Message::encoded_len);
-                    result.response = one.filter(|_| bytes <= ANSWER_BYTES);
+                    result.response = one.filter(|_| bytes <= RESPONSE_BYTES_MAX);
                 }
-                Err(failure) => result.error = Some(failure.of_item()),
+                Err(failure) => result.error = Some(failure.into_batch_error()),
             }
             response.results.push(result);
         }

@@ -1,4 +1,4 @@
-//! Reads on a node that lags behind the leader.
+//! Hedged reads, for a node that lags behind the leader.
 //!
 //! Any node answers a read, but first it has to apply the log as far as the read requires. Usually
 //! that takes a few milliseconds. On a node with a slow disk it can take a second, and longer on
@@ -18,25 +18,25 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::READS_FORWARDED_TOTAL;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::forwardable::{Exchange, Forwardable, Question};
+use holdfast_node_calls::forwardable::{ErasedRequest, Exchange, Forwardable};
 use holdfast_node_calls::router;
 use holdfast_node_shard::Shard;
 use holdfast_wire::status::settles;
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer
 /// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(50);
+pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(50);
 
 /// A read that any node can answer.
 pub(crate) trait Read: Forwardable {
-    /// Answers it from this node's state.
+    /// Answers the read from this node's state.
     fn answer(
         self,
         calls: &Calls,
         call: &Call,
     ) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
 
-    /// The same answer. Its accounts may be copied from the cache.
+    /// Like `answer`, but accounts may be copied from the cache in their encoded form.
     fn answer_encoded(
         self,
         calls: &Calls,
@@ -46,17 +46,17 @@ pub(crate) trait Read: Forwardable {
     }
 }
 
-/// The result of `wait`. `None`: it has waited for this node to catch up for longer than usual.
+/// The result of `wait`. `None`: it was abandoned, because this node took too long to catch up.
 pub(crate) async fn unless_lagging<T>(shard: &Shard, wait: impl Future<Output = T>) -> Option<T> {
     let catch_up = CatchUp::default();
     tokio::select! {
         biased;
         result = catch_up.observe(wait) => Some(result),
-        () = catch_up.takes(PATIENCE), if !shard.leadership().is_me => None,
+        () = catch_up.takes(HEDGE_DELAY), if !shard.leadership().is_me => None,
     }
 }
 
-/// Answers a read here, or has the leader answer it if this node lags.
+/// Answers a read locally, and also asks the leader if this node lags.
 pub(crate) async fn answer<M: Read>(
     calls: &Calls,
     read: M,
@@ -66,18 +66,18 @@ pub(crate) async fn answer<M: Read>(
         return read.answer_encoded(calls, call).await;
     }
     // Boxed. Otherwise the leader would copy this large future with every read.
-    Box::pin(answer_after(calls, read, call, PATIENCE)).await
+    Box::pin(answer_after(calls, read, call, HEDGE_DELAY)).await
 }
 
-/// Answers a read here. Also asks the leader once it has waited for this node for `patience`.
+/// Answers a read locally. Also asks the leader if catching up takes longer than `patience`.
 pub(crate) async fn answer_after<M: Read>(
     calls: &Calls,
     read: M,
     call: &Call,
     patience: Duration,
 ) -> Result<Encoded<M::Response>, Failure> {
-    let question = read.clone();
-    let (mut exchange, mut own) = (Exchange::of(&question), None);
+    let request = read.clone();
+    let (mut exchange, mut own) = (Exchange::of(&request), None);
     {
         let here = pin!(
             read.answer_encoded(calls, call)
@@ -89,11 +89,11 @@ pub(crate) async fn answer_after<M: Read>(
     Ok(answer.expect("a read succeeds only with an answer"))
 }
 
-/// Waits until `here` ends, or the leader has answered. It is compiled once for all methods.
+/// Races the local read `here` against the leader's response. It is compiled once for all methods.
 async fn first_answer(
     shard: &Shard,
     here: Pin<&mut (dyn Future<Output = Result<(), Failure>> + Send + '_)>,
-    question: &mut dyn Question,
+    exchange: &mut dyn ErasedRequest,
     call: &Call,
     patience: Duration,
 ) -> Result<(), Failure> {
@@ -107,15 +107,15 @@ async fn first_answer(
     tokio::select! {
         biased;
         answer = &mut here => answer,
-        Some(answer) = leaders_answer(shard, question, call) => answer,
+        Some(answer) = leaders_answer(shard, exchange, call) => answer,
     }
 }
 
-/// Gives `question` the leader's answer. `None` if the leader cannot answer now, or runs a release
-/// that answers no reads of other nodes.
+/// Forwards the read, and stores the response in `exchange`. `None`: the leader cannot answer now,
+/// or its release does not accept forwarded reads.
 async fn leaders_answer(
     shard: &Shard,
-    question: &mut dyn Question,
+    exchange: &mut dyn ErasedRequest,
     call: &Call,
 ) -> Option<Result<(), Failure>> {
     let leader = shard.leadership().leader?;
@@ -123,7 +123,7 @@ async fn leaders_answer(
         return None;
     }
     reached!("reads.leader-asked");
-    let answer = router::ask(shard, leader, question, call).ok()?;
+    let answer = router::send_to_leader(shard, leader, exchange, call).ok()?;
     match answer.await {
         Err(failure) if !settles(failure.reason()) => None,
         answer => {

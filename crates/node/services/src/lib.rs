@@ -1,13 +1,13 @@
-//! The public gRPC services. Each handler reads the message, calls the modules that do the work,
-//! and builds the answer. [`Service::call`] has what all calls have in common, except for imports,
+//! The gRPC services. Each handler parses the request, calls the modules that do the work, and
+//! builds the response. `Service::call` has the handling that all calls share, except for imports,
 //! whose requests are streams.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 mod account;
 mod audit_log;
 mod batch;
 mod batched_calls;
+mod call_group;
 mod changes;
 mod cluster;
 mod confirm_time;
@@ -16,7 +16,6 @@ mod consumers;
 mod credentials;
 mod forward;
 mod forwarded;
-mod frame;
 mod get;
 mod handlers;
 mod history;
@@ -49,7 +48,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_members::Members;
 use holdfast_node_observe::Observer;
 use holdfast_node_shard::Shard;
-use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::holds::HoldRedactor;
 use holdfast_node_shard::node::Node;
 use holdfast_node_streams::Streams;
 
@@ -65,6 +64,7 @@ pub struct Service {
 }
 
 impl Service {
+    /// Creates the services from the layers below them, to which `observer` has handles.
     pub fn new(observer: &Arc<Observer>) -> Self {
         Service {
             node: observer.node.clone(),
@@ -76,7 +76,7 @@ impl Service {
         }
     }
 
-    fn sight<'a>(&'a self, call: &'a Call) -> Sight<'a> {
-        Sight::of(&self.shard, &call.caller, call.realm.as_ref())
+    fn redactor<'a>(&'a self, call: &'a Call) -> HoldRedactor<'a> {
+        HoldRedactor::of(&self.shard, &call.caller, call.realm.as_ref())
     }
 }

@@ -1,5 +1,5 @@
-//! LifecycleService: restrictions one by one, legal holds, purges at once, and merges. `mutations`
-//! carries the changes out.
+//! LifecycleService: single restrictions, legal holds, immediate purges, and merges. `mutations`
+//! executes the writes.
 
 use holdfast_accounts::find_account;
 use holdfast_node_base::failure::Failure;

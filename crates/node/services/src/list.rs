@@ -1,4 +1,4 @@
-//! ListAccounts: pages in (slot, id) order.
+//! ListAccounts: pages in (slot, ID) order.
 //!
 //! A page is a range of keys in one view. So each page is as fresh as requested, and the node keeps
 //! nothing between two pages. A page ends after a limited number of records, even if few or none of
@@ -9,7 +9,7 @@
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_shard::reads::ROWS_PER_TURN;
+use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::schema;
 use holdfast_types::AccountId;
@@ -19,9 +19,9 @@ use holdfast_wire::convert::reads::ListAccounts;
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 
-/// One page.
+/// Reads one page of accounts.
 pub(crate) async fn page(
     shard: &Shard,
     list: ListAccounts,
@@ -49,7 +49,7 @@ pub(crate) async fn page(
         if list.parameters.states.contains(&account.state()) {
             let message = list.mask.apply(messages::to_message(&realm.id, account));
             bytes += message.encoded_len();
-            if bytes > ANSWER_BYTES
+            if bytes > RESPONSE_BYTES_MAX
                 && !answer.accounts.is_empty()
                 && let Some(last) = last
             {
@@ -65,7 +65,7 @@ pub(crate) async fn page(
             break;
         }
         last = Some(id);
-        if scanned.is_multiple_of(ROWS_PER_TURN) {
+        if scanned.is_multiple_of(ROWS_PER_YIELD) {
             fresh.pause(bytes).await?;
         }
     }

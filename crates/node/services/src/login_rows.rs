@@ -16,8 +16,8 @@ use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
-/// Rows in which those of a login are asked for together with their account. So a login waits for
-/// the disk twice at most: for the claim, and for the rest.
+/// A view that prefetches the credentials and the activity together with their account. So a login
+/// waits for the disk at most twice: for the identifier's claim, and for the other rows.
 struct LoginRows<'r> {
     rows: &'r RowView,
     with_credentials: bool,
@@ -32,7 +32,7 @@ impl View for LoginRows<'_> {
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
         let account = self.rows.account(id)?;
-        // It may only be missing from memory.
+        // The account may just be uncached. Its other rows then join the same fetch.
         if account.is_none() {
             if self.with_credentials {
                 self.rows.mention(&RowKey::Credentials(id.clone()))?;
@@ -43,7 +43,7 @@ impl View for LoginRows<'_> {
     }
 }
 
-/// What the rows say of a login.
+/// The stored data that a login needs.
 struct Login {
     account: Account,
     matched: Option<Identifier>,
@@ -59,7 +59,7 @@ enum Missing {
     /// See [`LookedUp::Disagreement`].
     Disagreement,
     Passkey,
-    /// After an upgrade, a passkey without a claim may exist.
+    /// The passkey index is still being built after an upgrade, so the passkey may exist.
     PasskeyIndex,
 }
 
@@ -177,7 +177,7 @@ pub(super) async fn login_record(
         });
         let mut login = match login.await? {
             Ok(login) => login,
-            // As in LookupAccount, a linearizable look decides.
+            // As in LookupAccount, retry as a linearizable read.
             Err(Missing::Disagreement) if again => {
                 again = false;
                 read.freshness = Freshness::default();

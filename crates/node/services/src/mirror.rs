@@ -1,4 +1,4 @@
-//! SetMirror: says whether a realm or another database takes the writes.
+//! SetMirror: sets whether a realm accepts writes itself, or mirrors another database.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use holdfast_wire::convert::realms;
 use holdfast_wire::v1;
 
 use super::Service;
-use super::realm::as_expected;
+use super::realm::realm_with_etag;
 
 impl OnLeader<Service> for v1::SetMirrorRequest {
     async fn run(
@@ -43,7 +43,7 @@ fn decide(
     request: &SetMirror,
     call: &Call,
 ) -> Result<Decision<Realm>, Failure> {
-    let found = as_expected(shard, view, &request.realm, &request.etag)?;
+    let found = realm_with_etag(shard, view, &request.realm, &request.etag)?;
     let mut realm = found.value.clone();
     realm.revision += 1;
     let before = std::mem::replace(&mut realm.config.mirror, request.mirror.clone());

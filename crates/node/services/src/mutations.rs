@@ -7,7 +7,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_duties::tidying;
 use holdfast_node_write::Done;
@@ -29,8 +29,8 @@ impl Merge {
         }
     }
 
-    /// Moves the items before the call is answered, as far as half of its time allows. The leader's
-    /// duty does the rest.
+    /// Moves the merged account's items before the call is answered, for up to half of its
+    /// remaining time. A background task on the leader moves the rest.
     async fn move_items(self, calls: &Calls, done: &mut Done, call: &Call) {
         let merged = self.0.unwrap_or_else(|| done.account.id.clone());
         let deadline = call.deadline.at_most(call.deadline.left() / 2);
@@ -40,7 +40,7 @@ impl Merge {
     }
 }
 
-/// Reads a merge, and draws the random bytes for its purpose keys.
+/// Parses a merge, and generates the random seed for its purpose keys.
 fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::WriteRequest, Failure> {
     let mut mutation = lifecycle::merge_accounts(request)?;
     if let Operation::Lifecycle(Lifecycle::MergeAccount { key_seed, .. }) = &mut mutation.operation {
@@ -65,7 +65,7 @@ macro_rules! account_mutations {
                 ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
                     let (mask, merge) = (mutation.mask.clone(), Merge::of(&mutation.operation));
-                    let (realm, mut done) = carry_out(calls, mutation, call, permit).await?;
+                    let (realm, mut done) = execute(calls, mutation, call, permit).await?;
                     if let Some(merge) = merge {
                         Box::pin(merge.move_items(calls, &mut done, call)).await;
                     }

@@ -1,4 +1,4 @@
-//! NodeService: where the members are, for clients that want a near one.
+//! NodeService: the addresses and zones of the members, so that clients can choose a near one.
 
 use holdfast_node_members::messages::location;
 use holdfast_wire::v1;

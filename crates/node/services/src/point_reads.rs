@@ -1,13 +1,13 @@
 //! Reads of one account or item: the most frequent calls, and the cheapest.
 //!
 //! Admitting such a read costs more than answering it. So the point reads of a batch share one
-//! [`Frame`], one view and one fetch. A call that comes alone is a batch of one. There are three
+//! [`CallGroup`], one view and one disk fetch. An unbatched call is a batch of one. There are three
 //! phases:
 //!
 //! 1. One loop answers all reads whose rows are in memory.
 //! 2. The missing rows of the others are fetched together, and those reads are answered.
-//! 3. Calls that have to wait for something else go on, each in a frame of its own. That is rare:
-//!    this node lags, an item is overdue, or a refusal is held back.
+//! 3. Calls that must wait for something else continue separately. That is rare: this node lags, an
+//!    item is overdue, or a rate-limit refusal is delayed.
 //!
 //! This file has the phases, and `query` the steps of one read.
 
@@ -27,56 +27,57 @@ use holdfast_storage::reading::{Reading, TOGETHER};
 use holdfast_types::Millis;
 use tonic::{Response, Status};
 
-use self::query::{Begun, ReadingOf, isolated};
-pub(crate) use self::query::{Found, PointRead, Query, Ready, Source, Warm, crashed};
-use crate::frame::Frame;
+use self::query::{FirstAttempt, ReadingOf, catch_panic};
+pub(crate) use self::query::{Found, PointRead, Query, ReadContext, ReadyResponse, Warm, panic_error};
+use crate::call_group::CallGroup;
 use crate::handlers;
-use crate::leader_reads::{self, PATIENCE};
+use crate::leader_reads::{self, HEDGE_DELAY};
 
-/// What a read that waits counts as, beside its request.
+/// The memory charged for a waiting read, in addition to its request.
 pub(crate) const WAITING_BYTES: usize = 512;
 
-/// Takes the answer to the call at a position. Returns whether other tasks should get a turn now.
-pub(crate) type Reply<'r, R> = dyn FnMut(usize, Result<Response<Ready<R>>, Status>) -> bool + Send + 'r;
+/// Receives the response to the call at an index. Returns whether the task should yield now.
+pub(crate) type Reply<'r, R> =
+    dyn FnMut(usize, Result<Response<ReadyResponse<R>>, Status>) -> bool + Send + 'r;
 
-/// Answers the calls of a frame. They must have the same consistency and [`PointRead::feature`].
+/// Answers the calls of a group. They must have the same consistency and [`PointRead::feature`].
 pub(crate) async fn answer_all<M: PointRead>(
-    frame: Frame<'_>,
+    call_group: CallGroup<'_>,
     messages: &[M],
     reply: &mut Reply<'_, M::Response>,
 ) {
-    // Other calls would need their requests in the audit log.
+    // This path cannot audit requests, so only methods that audit just refusals may use it.
     const { assert!(matches!(M::METHOD.audit, Audit::Refusals)) };
-    let (calls, call, scope) = (frame.calls, frame.call.clone(), frame.scope());
+    let (calls, call, scope) = (call_group.calls, call_group.call.clone(), call_group.scope());
     let mut reads = Reads {
-        frame,
+        call_group,
         messages,
         reply,
-        later: Vec::new(),
+        deferred: Vec::new(),
     };
     scope.run(reads.answer_together(calls, &call)).await;
-    if !reads.later.is_empty() {
+    if !reads.deferred.is_empty() {
         // Boxed. Otherwise every read would reserve memory for this rare step.
-        Box::pin(reads.answer_apart()).await;
+        Box::pin(reads.answer_deferred()).await;
     }
 }
 
 struct Reads<'a, 'r, M: PointRead> {
-    frame: Frame<'a>,
+    call_group: CallGroup<'a>,
     messages: &'a [M],
     reply: &'a mut Reply<'r, M::Response>,
     /// The calls of the third phase, by position.
-    later: Vec<(usize, Later)>,
+    deferred: Vec<(usize, Deferred)>,
 }
 
 /// What a call does in the third phase.
-enum Later {
-    /// It reads again, and also asks the leader once it has waited this long for this node.
+enum Deferred {
+    /// Read again, and also ask the leader if catching up takes longer than this.
     Read(Duration),
     Refuse(Failure),
 }
 
-/// A read that lacks rows.
+/// A read whose rows are not all in memory.
 struct Miss<Q> {
     at: usize,
     query: Q,
@@ -88,8 +89,8 @@ impl<M: PointRead> Reads<'_, '_, M> {
     async fn answer_together(&mut self, calls: &Calls, call: &Call) {
         let bytes = self.messages.iter().map(|one| one.encoded_len() + WAITING_BYTES);
         let admitted = async {
-            let permit = self.frame.permit(bytes.sum())?;
-            self.frame.check_roles().await.map(|()| permit)
+            let permit = self.call_group.permit(bytes.sum())?;
+            self.call_group.check_roles().await.map(|()| permit)
         };
         let _permit = match admitted.await {
             Ok(permit) => permit,
@@ -99,13 +100,15 @@ impl<M: PointRead> Reads<'_, '_, M> {
         let Some((first, query)) = queries.first() else {
             return;
         };
-        let source = Source::of(calls, call, query, self.messages[*first].feature());
+        let source = ReadContext::of(calls, call, query, self.messages[*first].feature());
         let Some(source) = leader_reads::unless_lagging(&calls.shard, source).await else {
             reached!("reads.frame-lagged");
-            let lagging = queries.iter().map(|(at, _)| (*at, Later::Read(Duration::ZERO)));
-            return self.later.extend(lagging);
+            let lagging = queries
+                .iter()
+                .map(|(at, _)| (*at, Deferred::Read(Duration::ZERO)));
+            return self.deferred.extend(lagging);
         };
-        match self.frame.check_roles().await.and(source) {
+        match self.call_group.check_roles().await.and(source) {
             Ok(source) => self.read(&source, queries).await,
             Err(failure) => self.fail(queries.iter().map(|(at, _)| *at), &failure),
         }
@@ -113,15 +116,15 @@ impl<M: PointRead> Reads<'_, '_, M> {
 
     /// The calls that are within their rate limit and well-formed. The others are refused.
     fn queries(&mut self) -> Vec<(usize, M::Query)> {
-        let calls = self.frame.calls;
-        let limits = calls.rates.limits(&calls.shard, &self.frame.call);
+        let calls = self.call_group.calls;
+        let limits = calls.rates.limits(&calls.shard, &self.call_group.call);
         let mut queries = Vec::with_capacity(self.messages.len());
         for (at, message) in self.messages.iter().enumerate() {
             if let Err(limited) = calls.rates.admit(&limits, 1) {
-                self.later.push((at, Later::Refuse(limited.into())));
+                self.deferred.push((at, Deferred::Refuse(limited.into())));
                 continue;
             }
-            match isolated(|| message.query()).and_then(|query| Ok(query?)) {
+            match catch_panic(|| message.query()).and_then(|query| Ok(query?)) {
                 Ok(query) => queries.push((at, query)),
                 Err(failure) => self.fail([at], &failure),
             }
@@ -129,23 +132,25 @@ impl<M: PointRead> Reads<'_, '_, M> {
         queries
     }
 
-    async fn read(&mut self, on: &Source<'_>, queries: Vec<(usize, M::Query)>) {
+    async fn read(&mut self, on: &ReadContext<'_>, queries: Vec<(usize, M::Query)>) {
         let (mut misses, mut readings) = (Vec::new(), Vec::new());
         let mut overdue = on.fresh.overdue();
         for (at, query) in queries {
             let found = match on.begin(&query) {
-                Ok(Begun::Found(found)) => Ok(found),
-                // Each read that waits for a file needs a permit. The first has that of the frame.
-                Ok(Begun::Missing(reading)) => match misses.first().map(|_| self.frame.permit(0)).transpose()
-                {
-                    Ok(permit) => {
-                        let _permit = permit.flatten();
-                        misses.push(Miss { at, query, _permit });
-                        readings.push(reading);
-                        continue;
+                Ok(FirstAttempt::Found(found)) => Ok(found),
+                // Each read that waits for the disk needs a permit. The first one uses the group's
+                // permit.
+                Ok(FirstAttempt::Missing(reading)) => {
+                    match misses.first().map(|_| self.call_group.permit(0)).transpose() {
+                        Ok(permit) => {
+                            let _permit = permit.flatten();
+                            misses.push(Miss { at, query, _permit });
+                            readings.push(reading);
+                            continue;
+                        }
+                        Err(failure) => Err(failure),
                     }
-                    Err(failure) => Err(failure),
-                },
+                }
                 Err(failure) => Err(failure),
             };
             if self.end(on, at, found, overdue) {
@@ -153,10 +158,10 @@ impl<M: PointRead> Reads<'_, '_, M> {
                 overdue = on.fresh.overdue();
             }
         }
-        // Each call may keep a few rows in any case, so that large answers cannot harm it.
+        // Small reads need no memory reservation, so that large responses cannot block them.
         let large = readings.iter().map(Reading::bytes);
         let kept = large.filter(|bytes| *bytes > SMALL_DRAFT_BYTES).sum();
-        // Not all at once, because each row may have a MiB.
+        // Fetched in chunks, because each row may be as large as a MiB.
         while !misses.is_empty() {
             let next = ..misses.len().min(TOGETHER);
             self.fetch(
@@ -169,17 +174,17 @@ impl<M: PointRead> Reads<'_, '_, M> {
         }
     }
 
-    /// The second phase. `kept`: how many bytes count as a draft while the calls wait.
+    /// The second phase. `kept` bytes of memory are reserved while the calls wait.
     async fn fetch(
         &mut self,
-        on: &Source<'_>,
+        on: &ReadContext<'_>,
         misses: Vec<Miss<M::Query>>,
         mut readings: Vec<ReadingOf<M::Query>>,
         kept: usize,
     ) {
         let read = |nth: usize, view| on.read(&misses[nth].query, view);
         let fetched = on.fresh.fetch(&mut readings, kept, read).await;
-        let fetched = self.frame.check_roles().await.and(fetched);
+        let fetched = self.call_group.check_roles().await.and(fetched);
         let mut overdue = on.fresh.overdue();
         for (miss, reading) in misses.into_iter().zip(readings) {
             let found = fetched.clone().and_then(|()| on.finish(&miss.query, reading));
@@ -190,41 +195,46 @@ impl<M: PointRead> Reads<'_, '_, M> {
         }
     }
 
-    /// Answers a call, unless what it has found ended by `overdue`. Returns what the [`Reply`]
-    /// says.
+    /// Answers a call, or defers it to the third phase if its item expires by `overdue`. Returns
+    /// whether the task should yield.
     fn end(
         &mut self,
-        on: &Source<'_>,
+        on: &ReadContext<'_>,
         at: usize,
         found: Result<Found<M::Response>, Failure>,
         overdue: Option<Millis>,
     ) -> bool {
         if matches!(&found, Ok(found) if found.end.is_some() && found.end <= overdue) {
-            self.later.push((at, Later::Read(PATIENCE)));
+            self.deferred.push((at, Deferred::Read(HEDGE_DELAY)));
             return false;
         }
         let shown =
-            found.and_then(|found| handlers::shown(on.calls, on.call, &self.messages[at], found.response));
-        (self.reply)(at, self.frame.end(at, shown))
+            found.and_then(|found| handlers::disclose(on.calls, on.call, &self.messages[at], found.response));
+        (self.reply)(at, self.call_group.end(at, shown))
     }
 
     fn fail(&mut self, positions: impl IntoIterator<Item = usize>, failure: &Failure) {
         for at in positions {
-            (self.reply)(at, self.frame.end(at, Err(failure.clone())));
+            (self.reply)(at, self.call_group.end(at, Err(failure.clone())));
         }
     }
 
     /// The third phase.
-    async fn answer_apart(mut self) {
+    async fn answer_deferred(mut self) {
         let mut running = FuturesUnordered::new();
-        for (at, later) in self.later {
-            let (frame, message) = (self.frame.split_off(at), &self.messages[at]);
+        for (at, deferred) in self.deferred {
+            let (call_group, message) = (self.call_group.split_off(at), &self.messages[at]);
             running.push(async move {
-                let result = match later {
-                    Later::Read(patience) => frame.scope().run(read_again(&frame, message, patience)).await,
-                    Later::Refuse(failure) => Err(failure),
+                let result = match deferred {
+                    Deferred::Read(patience) => {
+                        call_group
+                            .scope()
+                            .run(read_again(&call_group, message, patience))
+                            .await
+                    }
+                    Deferred::Refuse(failure) => Err(failure),
                 };
-                (at, frame.end_alone(result).await)
+                (at, call_group.end_alone(result).await)
             });
         }
         while let Some((at, answer)) = running.next().await {
@@ -234,13 +244,13 @@ impl<M: PointRead> Reads<'_, '_, M> {
 }
 
 async fn read_again<M: PointRead>(
-    frame: &Frame<'_>,
+    call_group: &CallGroup<'_>,
     message: &M,
     patience: Duration,
-) -> Result<Ready<M::Response>, Failure> {
-    let (calls, call) = (frame.calls, &frame.call);
-    let _permit = frame.permit(message.encoded_len())?;
+) -> Result<ReadyResponse<M::Response>, Failure> {
+    let (calls, call) = (call_group.calls, &call_group.call);
+    let _permit = call_group.permit(message.encoded_len())?;
     let response = leader_reads::answer_after(calls, message.clone(), call, patience).await;
-    frame.check_roles().await?;
-    handlers::shown(calls, call, message, response?.into())
+    call_group.check_roles().await?;
+    handlers::disclose(calls, call, message, response?.into())
 }

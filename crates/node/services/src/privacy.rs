@@ -1,4 +1,4 @@
-//! PrivacyService. `consent`, `consumers` and `receipt` carry its calls out.
+//! PrivacyService. `consent`, `consumers` and `receipt` implement its calls.
 
 use holdfast_node_streams::personal_data;
 use holdfast_wire::convert::privacy as messages;

@@ -141,7 +141,7 @@ fn key_status(shard: &Shard) -> Result<v1::KeyStatus, Failure> {
             .last()
             .map(|key| key.root_key.clone())
             .unwrap_or_default(),
-        // The visit that seals is followed by one that only checks.
+        // The scan that re-encrypts is followed by a second scan that only verifies.
         resealed_ratio: match (is_visiting, visit.resealed_some) {
             (true, true) => visit.ratio(),
             (true, false) => f64::from(u8::from(visit.is_check)),
@@ -186,7 +186,7 @@ impl OnLeader<Service> for v1::RotateKeysRequest {
             Feature::Sealing
         };
         feature_level::ensure(&calls.writer, feature, call.deadline).await?;
-        // A new cluster gets its first keys with this realm.
+        // A new cluster gets its first keys together with the default realm, so require that realm.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
         let generation = privacy::keys::rotate(&calls.writer, &self).await?;
         let consistency_token = calls

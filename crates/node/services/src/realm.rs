@@ -41,7 +41,8 @@ impl RealmService for Service {
         &self,
         mut request: Request<v1::UpdateRealmRequest>,
     ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
-        // The leader may run an earlier release.
+        // The leader may run an earlier release, which must refuse unknown rules instead of
+        // ignoring them.
         let message = request.get_mut();
         messages::insist_on_new_rules(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, messages::update_realm).await
@@ -63,14 +64,14 @@ impl Read for v1::GetRealmRequest {
         let fresh = fresh_view(&calls.shard, &read.freshness, call.deadline).await?;
         let realm = &realms::even_if_deleted(&calls.shard, &fresh.view, &read.realm)?.value;
         Ok(v1::GetRealmResponse {
-            realm: Some(described(&calls.shard, &*fresh.view, realm)?),
+            realm: Some(realm_with_usage(&calls.shard, &*fresh.view, realm)?),
             consistency_token: calls.shard.token(realm.number, fresh.index),
         })
     }
 }
 
 /// A realm with its usage and the progress of its indexes.
-pub(super) fn described(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<v1::Realm, Failure> {
+pub(super) fn realm_with_usage(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<v1::Realm, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
     let mut message = messages::to_message(realm);
     add_progress(shard, view, realm, &mut message)?;
@@ -111,8 +112,8 @@ impl OnLeader<Service> for v1::UpdateRealmRequest {
     }
 }
 
-/// The realm, if it has this etag.
-pub(super) fn as_expected(
+/// The realm, or an error if its etag differs from `etag`.
+pub(super) fn realm_with_etag(
     shard: &Shard,
     view: &Arc<dyn View>,
     realm: &RealmId,
@@ -129,7 +130,8 @@ pub(super) fn as_expected(
     Ok(found)
 }
 
-/// This may wait for a scan, so it comes before the decision. The etag ties both to the same rules.
+/// Checks changes of collections against the stored items. This may wait for a scan, so it runs
+/// before the decision. The etag ensures that both see the same rules.
 async fn check_declarations(
     calls: &Calls,
     update: &messages::UpdateRealm,
@@ -140,7 +142,7 @@ async fn check_declarations(
     }
     read_barrier(&calls.shard, call.deadline).await?;
     let view = calls.shard.group.view();
-    let realm = &as_expected(&calls.shard, &view, &update.realm, &update.etag)?.value;
+    let realm = &realm_with_etag(&calls.shard, &view, &update.realm, &update.etag)?.value;
     let after = update.rules.apply(&realm.config);
     declarations::check(&calls.writer, view, realm, &after, call.deadline).await
 }
@@ -152,7 +154,7 @@ fn decide(
     update: &messages::UpdateRealm,
     call: &Call,
 ) -> Result<Decision<Realm>, Failure> {
-    let found = as_expected(shard, view, &update.realm, &update.etag)?;
+    let found = realm_with_etag(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
     let (stamp, sure_time) = (shard.state_in(&**view)?.stamp, shard.sure_time(&**view)?);
     for (name, collection) in &mut config.collections {
@@ -162,14 +164,14 @@ fn decide(
                 .session_rules
                 .follow(&before.session_rules, stamp, sure_time);
         }
-        // A program from before 0.4.0 sends all collections back without this field.
+        // A client from before 0.4.0 sends all collections back without this field.
         collection.secret = collection.secret.or(before.and_then(|before| before.secret));
     }
-    if takes_from_others(&config) != takes_from_others(&found.value.config) {
+    if resource_limits(&config) != resource_limits(&found.value.config) {
         rules::require(shard, &call.caller, None, &[])?;
     }
     let mut violations = check_config(&config);
-    violations.extend(fixed_by_accounts(shard, &**view, &found.value, &config)?);
+    violations.extend(check_immutable_rules(shard, &**view, &found.value, &config)?);
     if !violations.is_empty() {
         return Err(Rejection::Invalid(violations).into());
     }
@@ -185,9 +187,9 @@ fn decide(
     Ok(Decision::write(schema::realm::change(&found, &realm), realm).needing(feature, call.deadline))
 }
 
-/// The rules that decide how much of the cluster a realm takes. Its own operators cannot change
-/// them.
-fn takes_from_others(config: &RealmConfig) -> impl PartialEq {
+/// The rules that decide a realm's use of cluster resources. Only operators of the whole cluster
+/// may change them.
+fn resource_limits(config: &RealmConfig) -> impl PartialEq {
     let kept = (
         config.request_window_ms,
         config.change_retention_ms,
@@ -198,7 +200,7 @@ fn takes_from_others(config: &RealmConfig) -> impl PartialEq {
 
 /// Refuses to change some rules once the realm has had an account. They determine the names of
 /// claims, the rows that reserve identifiers. The proposal has a guard for the same condition.
-fn fixed_by_accounts(
+fn check_immutable_rules(
     shard: &Shard,
     view: &dyn View,
     realm: &Realm,

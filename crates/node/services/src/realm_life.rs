@@ -1,5 +1,5 @@
 //! ListRealms, CreateRealm, DeleteRealm and UndeleteRealm. Only operators of the whole cluster may
-//! call them. The leader purges a deleted realm later, in a duty.
+//! call them. The leader purges a deleted realm later, in a background task.
 
 use std::sync::Arc;
 
@@ -23,11 +23,11 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::Service;
-use super::account::ANSWER_BYTES;
-use super::realm::described;
+use super::account::RESPONSE_BYTES_MAX;
+use super::realm::realm_with_usage;
 use crate::leader_reads::Read;
 
-/// The most realms of a cluster. Some duties read all of them every second.
+/// The most realms of a cluster. Some background tasks read all of them every second.
 const REALMS_MAX: usize = 1_000;
 
 /// A realm after a change, and the mutation that stores it.
@@ -51,11 +51,11 @@ impl Read for v1::ListRealmsRequest {
         };
         let mut bytes = 0;
         for (count, realm) in (1..).zip(&rest) {
-            let message = described(shard, &*fresh.view, realm)?;
+            let message = realm_with_usage(shard, &*fresh.view, realm)?;
             bytes += message.encoded_len();
             answer.realms.push(message);
-            // A realm with all the names that it may have takes about a MiB.
-            if (count >= list.page_size || bytes >= ANSWER_BYTES / 2) && count < rest.len() {
+            // A realm with the largest allowed configuration takes about a MiB.
+            if (count >= list.page_size || bytes >= RESPONSE_BYTES_MAX / 2) && count < rest.len() {
                 answer.next_page_token = realm_life::token_after(&realm.id);
                 break;
             }
@@ -86,7 +86,7 @@ realm_mutations! {
     UndeleteRealmRequest => undelete_realm, undelete, "undeleted";
 }
 
-/// Returns the realm after the change, and the log index at which it is so.
+/// Executes a change of a realm. Returns the realm after it, and the log index of that state.
 async fn change<T: Sync>(
     calls: &Calls,
     call: &Call,
@@ -118,7 +118,7 @@ fn create(
     view: &Arc<dyn View>,
     request: &RealmChange<(Option<RealmId>, NewRules)>,
 ) -> Result<Changed, Failure> {
-    // The first leader creates this one. Until then, no other may take its name.
+    // Wait for the first leader to create the default realm, so that no other realm takes its name.
     realms::by_name(shard, view, &RealmId::default_realm())?;
     let all = all(shard, &**view)?;
     if let Some(other) = all.iter().find(|other| other.id == request.realm) {
@@ -175,7 +175,7 @@ fn create(
 
 fn delete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<u64>) -> Result<Changed, Failure> {
     let found = realms::by_name(shard, view, &request.realm)?;
-    // A hold may still be placed before this takes effect. So the purge looks again.
+    // A hold may still be placed before this takes effect, so the purge checks again.
     let usage = schema::usage::of_realm(&**view, found.value.number);
     let held = usage
         .map_err(|error| shard.stop_on_unreadable_row(&error))?
@@ -211,7 +211,7 @@ fn undelete(shard: &Shard, view: &Arc<dyn View>, request: &RealmChange<()>) -> R
     Ok((found.value.clone(), Default::default()))
 }
 
-/// Changes the deletion of a realm, and notes that in the ledger.
+/// Sets or clears the deletion of a realm, and records that in the ledger.
 fn with_deletion(
     shard: &Shard,
     view: &dyn View,

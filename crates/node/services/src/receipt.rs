@@ -1,5 +1,5 @@
-//! GetErasureReceipt. A receipt says only what rows of one view show, so each of its stages rests
-//! on evidence and none on the calendar.
+//! GetErasureReceipt. A receipt reports only what the rows of one view prove. No stage is inferred
+//! from elapsed time.
 
 mod subject;
 
@@ -16,7 +16,7 @@ use holdfast_wire::convert::privacy as messages;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
-use self::subject::Asked;
+use self::subject::SubjectLookup;
 use crate::leader_reads::Read;
 
 const NOT_COVERED: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, items in collections of the realm, and freed blocks of disks";
@@ -25,7 +25,7 @@ impl Read for v1::GetErasureReceiptRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         let ((realm, account, freshness), shard) = (messages::get_erasure_receipt(self)?, &calls.shard);
         let fresh = fresh_view(shard, &freshness, call.deadline).await?;
-        let asked = Asked {
+        let lookup = SubjectLookup {
             shard,
             view: &fresh.view,
             realm: &realm,
@@ -33,10 +33,10 @@ impl Read for v1::GetErasureReceiptRequest {
             deadline: call.deadline,
         };
         let subject = match &account {
-            Some(account) => asked.account(account).await?,
-            None => asked.whole_realm()?,
+            Some(account) => lookup.account(account).await?,
+            None => lookup.whole_realm()?,
         };
-        let found = asked.read(|view| {
+        let found = lookup.read(|view| {
             Ok((
                 keys::read(&*view)?.value,
                 ledger::entry(&*view, subject.entry)?,
@@ -53,8 +53,8 @@ impl Read for v1::GetErasureReceiptRequest {
             let why = "the leader is still adding the purges from before the upgrade to the ledger";
             Problem::new(Reason::IndexNotReady, why).retry_after(Duration::from_secs(5))
         })?;
-        // A consumer that came after the purge, or after a merge of the person, may be past it
-        // without having had it.
+        // A consumer that registered after the purge, or after a merge of the account, can be past
+        // that event without having received it.
         let purged = entry.stamp.millis();
         let emptied = subject.merge_time.map_or(purged, |merged| merged.min(purged));
         let names = |is_past: bool| {
@@ -95,7 +95,7 @@ impl Read for v1::GetErasureReceiptRequest {
     }
 }
 
-/// The lines that say how far the erasure has come, and what it does not reach.
+/// The receipt's lines about the progress of the erasure, and about what it does not cover.
 fn evidence(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
     let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
     let list = |names: &[String]| match names {

@@ -49,7 +49,7 @@ impl OnLeader<Service> for v1::RevokeCertificateRequest {
     }
 }
 
-/// It takes no permit, because the caller to stop may hold all of them.
+/// This call takes no permit, because the caller to be stopped may hold all of them.
 impl OnLeader<Service> for v1::StopCallerRequest {
     async fn run(
         self,

@@ -119,12 +119,12 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
                     .fact("current_etag", etag)
                     .into());
             }
-            let rules = changed(&calls.node, current, &update.change, &call.caller)?;
+            let rules = rules_after(&calls.node, current, &update.change, &call.caller)?;
             if update.validate_only {
                 return Ok(Decision::keep(rules));
             }
             let mutation = schema::access::change(found.as_deref(), &rules);
-            // Release 0.3.0 would drop a rule without roles at its next change of the rules.
+            // Release 0.3.0 would drop a rule without roles when it next rewrites the access rules.
             let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
             let has_mover = rules.roles.values().chain(rules.realm_roles.values().flat_map(|realms| realms.values())).any(|roles| roles.contains(&Role::Mover));
             let feature = features::newest([
@@ -153,8 +153,8 @@ impl OnLeader<Service> for v1::UpdateAccessRequest {
     }
 }
 
-/// Refuses a name that no token can have, because refusing or stopping it would have no effect.
-/// Roles may be given before their issuer is added.
+/// Rejects a caller name that no token can have, because a rule that denies or stops it would
+/// silently have no effect. Roles may be granted before their issuer is configured.
 pub(super) fn check_name_of_token(
     node: &Node,
     field: &str,
@@ -178,7 +178,7 @@ pub(super) fn check_name_of_token(
 }
 
 /// The rules after a change, unless it could lock out the last operator.
-fn changed(
+fn rules_after(
     node: &Node,
     rules: &AccessRules,
     change: &AccessChange,

@@ -22,12 +22,12 @@ use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use prost::Message;
 
-use super::account::ANSWER_BYTES;
+use super::account::RESPONSE_BYTES_MAX;
 
-/// How long a client waits before it looks again whether an index is complete.
-const BUILDING: Duration = Duration::from_secs(5);
+/// The retry hint while an index is being built.
+const BUILDING_RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// One page.
+/// Reads one page of search results.
 pub(super) async fn page(
     shard: &Shard,
     request: SearchAccounts,
@@ -59,7 +59,7 @@ pub(super) async fn page(
             if let Some(account) = account {
                 let message = request.mask.apply(messages::to_message(&realm.id, account.value));
                 bytes += message.encoded_len();
-                if bytes > ANSWER_BYTES
+                if bytes > RESPONSE_BYTES_MAX
                     && !answer.accounts.is_empty()
                     && let Some(last) = &last
                 {
@@ -91,7 +91,7 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
         let percent = percent(shard, view, realm)?;
         let message = format!("the index of {field} is being built ({percent} % done); try again later");
         Problem::new(Reason::IndexNotReady, message)
-            .retry_after(BUILDING)
+            .retry_after(BUILDING_RETRY_AFTER)
             .fact("progress_percent", percent)
     } else {
         let message = format!(
@@ -103,12 +103,12 @@ fn require_index(shard: &Shard, view: &dyn View, realm: &Realm, field: &SearchFi
     Err(problem.fact("field", field).into())
 }
 
-/// How much of the indexes that are being built is done.
+/// The progress of the index build, in percent.
 fn percent(shard: &Shard, view: &dyn View, realm: &Realm) -> Result<u32, Failure> {
     schema::sweep::percent(view, realm).map_err(|error| shard.stop_on_unreadable_row(&error))
 }
 
-/// Adds to a realm how much of its indexes is done.
+/// Adds the progress of the index build to a realm's message.
 pub(super) fn add_progress(
     shard: &Shard,
     view: &dyn View,

@@ -10,7 +10,7 @@ use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_shard::collections::{self, Use};
 use holdfast_node_shard::realms;
@@ -27,7 +27,7 @@ use holdfast_wire::v1;
 
 use super::Service;
 
-/// How often EndSession scans an account whose sessions keep changing.
+/// The most scans of EndSession in an account whose sessions keep changing.
 const SCANS_MAX: u32 = 16;
 
 impl OnLeader<Service> for v1::EndSessionRequest {
@@ -45,7 +45,7 @@ impl OnLeader<Service> for v1::EndSessionRequest {
         let (_, done) = loop {
             Box::pin(find_session(calls, call, &mut request)).await?;
             scans += 1;
-            match carry_out(calls, request.clone(), call, permit.clone()).await {
+            match execute(calls, request.clone(), call, permit.clone()).await {
                 Err(failure) if failure.reason() == Reason::Contention && scans < SCANS_MAX => {}
                 ended => break ended?,
             }
@@ -57,8 +57,8 @@ impl OnLeader<Service> for v1::EndSessionRequest {
     }
 }
 
-/// Adds to an EndSession request where its session is now. If the request is wrong in any way, this
-/// leaves it to the account rules to say so.
+/// Finds the session's current key, and adds it to an EndSession request. An invalid request is
+/// left unchanged, so that evaluation reports the error.
 async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) -> Result<(), Failure> {
     let (AccountChoice::Named(account), Operation::Transact(transaction)) =
         (&request.account, &mut request.operation)
@@ -123,7 +123,7 @@ impl OnLeader<Service> for v1::EndSessionsRequest {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
-        let (_, done) = carry_out(calls, lifecycle::end_sessions(self)?, call, permit).await?;
+        let (_, done) = execute(calls, lifecycle::end_sessions(self)?, call, permit).await?;
         let view = calls.shard.group.view_at();
         let (view, _) = view.map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;
         let realm = realms::by_number(&calls.shard, &view, done.realm)?;

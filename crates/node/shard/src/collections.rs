@@ -1,4 +1,4 @@
-//! Who may read and write the collections of items.
+//! Authorization of reads and writes in item collections.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,17 @@ use holdfast_types::{Caller, OnMerge, Realm, Role};
 
 use crate::{Shard, rules};
 
-/// What a caller does with a collection.
+/// The kind of access to a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
+    /// Needs one of the collection's read roles.
     Read,
+    /// Needs one of the collection's write roles.
     Write,
 }
 
-/// Refuses a caller that may not use a collection in this way. One that the realm has not declared
-/// is for operators only.
+/// Refuses a caller that lacks this access to a collection. Only operators may access a collection
+/// that the realm has not declared.
 pub fn require(shard: &Shard, caller: &Caller, realm: &Realm, name: &str, how: Use) -> Result<(), Failure> {
     let Some(enforced) = rules::enforced(shard)? else {
         return Ok(());
@@ -45,8 +47,8 @@ pub fn require(shard: &Shard, caller: &Caller, realm: &Realm, name: &str, how: U
     Err(refusal.fact("collection", name).into())
 }
 
-/// Refuses a caller that may not carry out all steps of a transaction. A step in a collection that
-/// is not declared passes here, because the rules reject it with a better message.
+/// Refuses a caller that lacks the access for any step of a transaction. A step in an undeclared
+/// collection passes here, because evaluation rejects it with a better message.
 pub fn require_for(
     shard: &Shard,
     caller: &Caller,
@@ -66,7 +68,7 @@ pub fn require_for(
     let mut needed = BTreeSet::new();
     for step in transaction.all_steps() {
         let name = step.place.collection.as_str();
-        // Finding the account of a key is a read.
+        // Resolving a key to its account is a read.
         let needs_both = transaction.by_key && is_unique(name);
         if needs_both || step.action.needs_read_right() {
             needed.insert((name, Use::Read));
@@ -81,12 +83,12 @@ pub fn require_for(
         .try_for_each(|(name, how)| require(shard, caller, realm, name, how))
 }
 
-/// Refuses a caller whose merge may not move or delete a collection. Whoever may merge may do so
-/// with one that every application writes. Any other may hold what lets a person in, such as
-/// tokens.
+/// Refuses a merge whose caller may not move or delete the items of a collection. The right to
+/// merge is enough for a collection that every application may write. Any other collection may hold
+/// login secrets, such as tokens, and needs write access.
 pub fn require_to_merge(shard: &Shard, caller: &Caller, realm: &Realm, name: &str) -> Result<(), Failure> {
     match realm.config.collections.get(name) {
-        // Its keys would open the survivor's account.
+        // Moved tokens would give access to the surviving account.
         Some(one) if one.may_have_tokens() && one.on_merge == OnMerge::Move => {
             require(shard, caller, realm, name, Use::Write)
         }

@@ -1,8 +1,8 @@
-//! Expiry in reads while the log clock stands still, as it does without a quorum.
+//! Hides expired items from reads while the log clock is stalled, as it is without a quorum.
 //!
-//! A stale read also goes by this node's clock. A linearizable read must not, because another node
-//! could return the same item afterwards. If its answer has something that is overdue, it waits for
-//! the log clock and reads again. Other reads do not wait.
+//! A stale read also uses this node's clock. A linearizable read must not, because another node
+//! could return the same item afterwards. If its response has an item that is overdue by the local
+//! clock, it waits for the log clock and reads again. Other reads do not wait.
 
 use std::time::Duration;
 
@@ -13,11 +13,12 @@ use holdfast_types::Millis;
 
 use crate::rows::FreshRows;
 
-/// A read begins again after this long, because it may be this node's clock that was wrong.
+/// A read stops waiting and retries after this long, because this node's clock may be the wrong
+/// one.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl FreshRows<'_> {
-    /// The time that decides what has expired. An answer must also pass [`Self::may_serve`].
+    /// The time that decides what has expired. A response must also pass [`Self::may_serve`].
     pub fn expiry_clock(&self) -> Result<Millis, Failure> {
         let log_clock = self.log_clock()?;
         Ok(if self.is_stale {
@@ -27,14 +28,14 @@ impl FreshRows<'_> {
         })
     }
 
-    /// An answer with a part that expires at this time or before must wait for the log clock.
-    /// `None`: the read is stale, and so never waits.
+    /// A response with an item that expires at or before this time must wait for the log clock.
+    /// `None`: the read is stale, and never waits.
     pub fn overdue(&self) -> Option<Millis> {
         (!self.is_stale).then(|| self.overdue_until())
     }
 
-    /// Whether an answer may be given whose first part expires at `end`. If not, this has waited
-    /// for the log clock, and the caller must read fresh rows: the log may have renewed that part.
+    /// Whether a response whose earliest expiry is `end` may be sent. If not, this has waited for
+    /// the log clock, and the caller must read again, because the item may have been renewed.
     pub async fn may_serve(&self, end: Option<Millis>) -> Result<bool, Failure> {
         let Some(end) = end.filter(|end| Some(*end) <= self.overdue()) else {
             return Ok(true);
@@ -48,7 +49,7 @@ impl FreshRows<'_> {
         Ok(false)
     }
 
-    /// What ends at this time or before must no longer be served.
+    /// Items that expire at or before this time must no longer be served.
     fn overdue_until(&self) -> Millis {
         if planted!("expiry-by-stale-clock") {
             return Millis(0);

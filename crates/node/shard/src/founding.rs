@@ -1,7 +1,9 @@
-//! Keeps two clusters with the same id apart, in the backup place and in calls other than Raft's.
+//! Keeps apart two clusters that were bootstrapped with the same ID, in the backup location and in
+//! calls between nodes. Raft's own calls are checked in `holdfast-consensus`.
 //!
-//! Neither cluster stops or changes its data, because only an operator knows which one is right.
-//! But the later one refuses clients: it is usually empty, and would give every address away.
+//! Each bootstrap has a unique `Founding`. Neither cluster stops or changes its data, because only
+//! an operator knows which one is right. But the later cluster refuses clients: it is usually
+//! empty, and would let anyone register identifiers that are already taken.
 
 use holdfast_backup::{BackupError, Place};
 use holdfast_consensus::{Founding, TwoClusters};
@@ -14,7 +16,7 @@ use tonic::Status;
 
 use super::Shard;
 
-/// The facts in a refusal that name the founding of the refusing node.
+/// The error metadata that identifies the bootstrap of the refusing node.
 const NAME: &str = "founding_name";
 const TIME_MS: &str = "founding_time_ms";
 
@@ -31,11 +33,11 @@ impl Shard {
         }
     }
 
-    /// Checks that a call comes from this cluster and founding, and is meant for this node. Returns
-    /// the sender.
+    /// Checks that a call comes from the same cluster and bootstrap, and is meant for this node.
+    /// Returns the sender.
     pub fn check_sender(&self, header: Option<&ForwardHeader>) -> Result<NodeId, Failure> {
         let sender = self.node.peers.check_cluster(header.cloned())?;
-        // Before the receiver's id, which may differ between the two clusters.
+        // Checked before the receiver's ID, which may differ between the two clusters.
         if let Some(told) = header.and_then(|header| header.founding) {
             let (time, name) = (Millis(told.time_ms), told.name);
             if let Some(two) = self.group.meet(Some(sender), Founding { time, name }) {
@@ -49,18 +51,19 @@ impl Shard {
         self.node.peers.check(header)
     }
 
-    /// Notes another founding if `node` has refused a call because it belongs to one.
+    /// Records the other cluster if `node` refused a call because it is from another bootstrap.
     pub fn note_refusal(&self, node: NodeId, refusal: &Status) {
         if let Some(other) = founding_in(refusal) {
             self.group.meet(Some(node), other);
         }
     }
 
-    /// Whether the place is reserved for this node's founding. `false`: it is not reserved.
+    /// Whether the backup location is reserved for this node's bootstrap. `false`: it is not
+    /// reserved.
     ///
     /// # Errors
-    /// Also if it is reserved for another founding, or this cluster is a copy of one that uses the
-    /// place. This node must then change nothing there.
+    /// If the location cannot be read, is reserved for another bootstrap, or is used by a cluster
+    /// of which this one is a copy. This node must then change nothing there.
     pub async fn check_place(&self, place: &Place) -> Result<bool, BackupError> {
         let found = place.foundings(&self.node.cluster_id().to_string()).await?;
         match found.iter().find_map(|other| self.group.meet(None, *other)) {
@@ -78,9 +81,9 @@ impl Shard {
         }
     }
 
-    /// Reserves the place for this node's founding, if it has joined one.
+    /// Reserves the backup location for this node's bootstrap, if the node has joined a cluster.
     pub async fn reserve_place(&self, place: &Place) -> Result<(), BackupError> {
-        // The caller has waited for the ledger since it looked.
+        // Checked again, because the caller has waited for the ledger since its own check.
         if self.check_place(place).await? {
             return Ok(());
         }
@@ -89,18 +92,19 @@ impl Shard {
                 .add_founding(&self.node.cluster_id().to_string(), own)
                 .await?;
         }
-        // Another founding may have done the same.
+        // Another cluster may have reserved the location concurrently.
         self.check_place(place).await.map(drop)
     }
 
-    /// The two clusters, if this node belongs to the later one and no operator has chosen that.
+    /// Both bootstraps, if this node belongs to the later one and no operator has chosen to keep
+    /// it.
     pub fn founded_again(&self) -> Option<TwoClusters> {
         let two = self.group.earlier_cluster()?;
         (self.node.config.kept_founding() != Some(two.own.name)).then_some(two)
     }
 }
 
-/// The founding of a node that has refused a call of another founding.
+/// The bootstrap named in a refusal from a node of the other cluster.
 pub fn founding_in(refusal: &Status) -> Option<Founding> {
     let facts = ErrorView::of(refusal)?.metadata;
     Some(Founding {

@@ -1,36 +1,38 @@
-//! What a caller sees of legal holds. A case may be confidential, so only operators see cases,
-//! actors and reasons. Others see that an account is held, which explains why it is not purged.
+//! Redacts legal holds. A case may be confidential, so only operators see case references, actors
+//! and reasons. Other callers only see that an account is held, which explains why it is not
+//! purged.
 
 use holdfast_types::{Caller, RealmId};
 use holdfast_wire::v1;
 
 use crate::{Shard, rules};
 
-/// Stands for all cases. It is a valid case, so an account that is restored from the export of a
-/// pipeline stays held.
+/// The placeholder for all case references. It is a valid reference, so an account that is restored
+/// from a pipeline's export stays held.
 const WITHHELD: &str = "(withheld)";
 
-/// A caller in a realm. Its roles are looked up only if there is something to hide.
+/// Redacts legal holds for one caller. Its roles are looked up only if there is a hold to redact.
 #[derive(Clone, Copy)]
-pub struct Sight<'a> {
+pub struct HoldRedactor<'a> {
     shard: &'a Shard,
     caller: &'a Caller,
     realm: Option<&'a RealmId>,
 }
 
-impl<'a> Sight<'a> {
+impl<'a> HoldRedactor<'a> {
+    /// The redactor for `caller`, whose roles in `realm` count too.
     pub fn of(shard: &'a Shard, caller: &'a Caller, realm: Option<&'a RealmId>) -> Self {
-        Sight { shard, caller, realm }
+        HoldRedactor { shard, caller, realm }
     }
 
-    fn is_limited(self) -> bool {
+    fn must_redact(self) -> bool {
         rules::require(self.shard, self.caller, self.realm, &[]).is_err()
     }
 
-    /// Removes from accounts what the caller may not see.
-    pub fn limit<'m>(self, accounts: impl IntoIterator<Item = &'m mut v1::Account>) {
+    /// Redacts the legal holds of these accounts, unless the caller is an operator.
+    pub fn redact<'m>(self, accounts: impl IntoIterator<Item = &'m mut v1::Account>) {
         for account in accounts {
-            if !account.legal_holds.is_empty() && self.is_limited() {
+            if !account.legal_holds.is_empty() && self.must_redact() {
                 let times = account.legal_holds.iter().filter_map(|hold| hold.create_time);
                 account.legal_holds = vec![v1::LegalHold {
                     case_reference: WITHHELD.into(),
@@ -41,10 +43,10 @@ impl<'a> Sight<'a> {
         }
     }
 
-    /// The same for a change.
-    pub fn limit_change(self, change: &mut v1::AccountChange) {
-        self.limit(&mut change.account);
-        if change.fields.iter().any(|field| field == "legal_holds") && self.is_limited() {
+    /// Redacts the legal holds in a change event, and the context of an event that changes them.
+    pub fn redact_change(self, change: &mut v1::AccountChange) {
+        self.redact(&mut change.account);
+        if change.fields.iter().any(|field| field == "legal_holds") && self.must_redact() {
             change.context = Some(v1::RequestContext::default());
         }
     }

@@ -1,4 +1,4 @@
-//! The keys that this node has opened with its root key.
+//! The data keys that this node has unwrapped with its root key.
 
 use std::sync::Arc;
 
@@ -10,39 +10,41 @@ use holdfast_storage::schema::keys::{Keys, RECEIPT_KEY, WrappedKey};
 use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 
-/// The open keys, and why others are not.
-pub struct OpenKeys {
+/// The unwrapped data keys, and why any others could not be unwrapped.
+pub struct UnwrappedKeys {
+    /// The unwrapped data keys, by key ID.
     pub ring: Arc<Keyring>,
     root: Option<RootKeys>,
     cluster_id: String,
-    /// A proposed receipt key has the same id as the one in use, so the ring cannot have both.
+    /// The seeds of receipt keys. A proposed key has the ID of the current one, so `ring` cannot
+    /// hold both.
     receipt_seeds: Mutex<Vec<DataKey>>,
-    state: Mutex<Opened>,
+    state: Mutex<KeyProgress>,
 }
 
-/// How far a node has come with the newest keys.
+/// This node's progress in unwrapping the newest keys.
 #[derive(Debug, Clone, Default)]
-pub struct Opened {
-    /// It has opened all keys of this generation.
+pub struct KeyProgress {
+    /// The newest key generation that this node has fully unwrapped.
     pub generation: u64,
-    /// Why it cannot open later ones.
+    /// Why the node cannot unwrap a later generation.
     pub problem: Option<String>,
-    /// Why it could not open them again after a restart.
+    /// Why the node could not unwrap its current keys again if it restarted.
     failed_check: Option<String>,
-    /// Says that a token ends soon.
+    /// A warning that the token for the key service expires soon.
     token_warning: Option<String>,
 }
 
-impl Opened {
+impl KeyProgress {
     /// The most urgent thing that an operator should know.
     pub fn concern(self) -> Option<String> {
         self.problem.or(self.failed_check).or(self.token_warning)
     }
 }
 
-impl OpenKeys {
+impl UnwrappedKeys {
     pub(crate) fn new(config: &Config) -> Self {
-        OpenKeys {
+        UnwrappedKeys {
             ring: Arc::default(),
             root: config.root_keys(),
             cluster_id: config.cluster.id.to_string(),
@@ -51,7 +53,8 @@ impl OpenKeys {
         }
     }
 
-    pub fn opened(&self) -> Opened {
+    /// The current progress in unwrapping keys.
+    pub fn opened(&self) -> KeyProgress {
         self.state.lock().clone()
     }
 
@@ -61,22 +64,22 @@ impl OpenKeys {
         self.root.as_ref().ok_or_else(|| none.to_owned())
     }
 
-    /// Notes why the root key cannot be used for the first keys of a cluster.
+    /// Records why the root key cannot wrap the first data keys of a cluster.
     pub fn note_problem(&self, problem: Option<String>) {
         self.state.lock().problem = problem;
     }
 
-    /// Notes that a token ends soon.
+    /// Records that the token for the key service expires soon.
     pub fn note_token_warning(&self, warning: Option<String>) {
         self.state.lock().token_warning = warning;
     }
 
-    /// Tries whether the root key still opens what this node has opened before.
+    /// Checks that the root key can still unwrap the keys that this node holds in memory.
     pub async fn check(&self, stored: &Keys) {
         if stored.generation == 0 || stored.generation != self.opened().generation {
             return;
         }
-        // The proposed keys include the present ones.
+        // The proposed keys include the current ones.
         let newest = if stored.proposed.is_empty() {
             &stored.keys
         } else {
@@ -99,8 +102,8 @@ impl OpenKeys {
             .any(|key| self.ring.get(key.key_id()).is_none())
     }
 
-    /// Opens the stored keys, unless that is done. The proposed ones are always opened, even if the
-    /// ring has them, to prove that this node could start with them.
+    /// Unwraps the stored keys, unless this generation is done. Proposed keys are always unwrapped,
+    /// even if the ring has them, to prove that this node could restart with them.
     pub async fn open(&self, stored: &Keys) {
         if stored.giving_up {
             let why =
@@ -128,7 +131,7 @@ impl OpenKeys {
         state.problem = opened.err();
     }
 
-    /// Opens these keys with the root key.
+    /// Unwraps these keys with the root key, and adds them to the ring.
     pub async fn unwrap(&self, keys: &[WrappedKey]) -> Result<(), String> {
         let needed = keys.last().map_or("", |key| &key.root_key);
         let root = self
@@ -146,7 +149,7 @@ impl OpenKeys {
         Ok(())
     }
 
-    /// The key that has this id among the stored ones.
+    /// The unwrapped key with this ID. Fails if this node could not unwrap it.
     pub fn get(&self, stored: &Keys, key_id: u8) -> Result<DataKey, Failure> {
         if key_id == RECEIPT_KEY {
             return Ok(self.stored_receipt_key(stored)?.seed().clone());
@@ -180,7 +183,7 @@ impl OpenKeys {
     }
 }
 
-/// The failure of a call that needs a key which is not open. The row is not damaged.
+/// The failure of a call that needs a key which is not unwrapped. The row is not damaged.
 pub(super) fn refusal(error: &EngineError) -> Failure {
     let why = format!("{error}; use another node, and see the alarm ROOT_KEY_UNAVAILABLE if this lasts");
     Failure::new(Reason::NodeNotServing, why)

@@ -1,13 +1,12 @@
-//! This node's replica of the shard, for reading, and the `node` that it belongs to.
+//! The read side of this node's replica of the shard, and the `node` that hosts it.
 //!
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
-//! `rules` find the two rows that every call needs: its realm, and who may do what. `keys`
-//! opens secrets, `time` tells the time, and `expiry` keeps expired items out of answers. `lookups`
-//! caches the checks of sessions.
+//! `rules` find the two rows that every call needs: its realm and the access rules. `keys` unwraps
+//! the encryption keys, `time` provides the cluster's time, and `expiry` keeps expired items out of
+//! responses. `lookups` caches session lookups.
 //!
 //! Nothing here changes a row; that takes the `Writer` of `holdfast-node-write`.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod collections;
 mod expiry;
@@ -42,31 +41,40 @@ use holdfast_types::{ConsistencyToken, Family, Feature, Placement, Realm, RealmN
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use parking_lot::Mutex;
 
-use self::keys::OpenKeys;
+use self::keys::UnwrappedKeys;
 use self::lookups::Lookups;
 use self::realm_cache::RealmCache;
 use self::rules::AccessCache;
-use crate::node::{Node, turned_away};
+use crate::node::{Node, stopping_error};
 
 /// The only shard.
 pub const SHARD: ShardId = ShardId(0);
 
 /// The Raft group of the shard, its rows and their caches.
 pub struct Shard {
+    /// The process that hosts this replica.
     pub node: Arc<Node>,
+    /// The Raft group that replicates the shard.
     pub group: Group,
+    /// The storage engine with the replica's rows.
     pub engine: Arc<dyn Engine>,
+    /// The cache of decoded realm rows.
     pub realms: RealmCache,
+    /// The cache of the decoded access rules.
     pub access: AccessCache,
+    /// The cache of item lookups by key.
     pub lookups: Lookups,
-    pub keys: OpenKeys,
+    /// The data keys that this node has unwrapped.
+    pub keys: UnwrappedKeys,
+    /// What this node last read about a fence in the backup location.
     pub fence: Mutex<fence::Sighting>,
 }
 
 impl Shard {
+    /// Wraps a started Raft group and its engine, with empty caches and no unwrapped keys.
     pub fn new(node: Arc<Node>, group: Group, engine: Arc<dyn Engine>) -> Self {
         Shard {
-            keys: OpenKeys::new(&node.config),
+            keys: UnwrappedKeys::new(&node.config),
             lookups: Lookups::new(node.config.limits.lookup_cache_bytes()),
             node,
             group,
@@ -77,15 +85,15 @@ impl Shard {
         }
     }
 
-    /// The leadership as far as this node knows. A leader is not ready while it does not trust its
-    /// state, because the others might skip what it evaluates on that state.
+    /// The leadership as far as this node knows. A leader is not ready while its state may have
+    /// diverged, because other replicas might skip the entries that it evaluates on that state.
     pub fn leadership(&self) -> Leadership {
         let mut leadership = *self.group.leadership().borrow();
         leadership.ready = leadership.ready && self.group.trusts_state();
         leadership
     }
 
-    /// The machine's own state in this view.
+    /// The state machine's metadata in this view, such as the log clock and the feature level.
     pub fn state_in(&self, view: &dyn View) -> Result<State, Failure> {
         let stored = view.get(Family::Meta, &layout::state_key(SHARD));
         match stored.map_err(|error| self.stop_on_unreadable_row(&error))? {
@@ -100,7 +108,7 @@ impl Shard {
         self.has(Feature::Sequencer)
     }
 
-    /// Whether the cluster's feature level has this feature, as far as this node has applied.
+    /// Whether the feature level that this node has applied includes this feature.
     pub fn has(&self, feature: Feature) -> bool {
         self.group.state().has(feature)
     }
@@ -128,15 +136,15 @@ impl Shard {
         })
     }
 
-    /// What ends every stream, if the node has failed or is a suspect.
-    pub fn silence(&self) -> Option<Failure> {
-        let suspected = || Some(self.suspicion()?.outcome(OutcomeView::Unknown).into());
+    /// The failure that ends every stream once the node has failed, or may have diverged.
+    pub fn health_failure(&self) -> Option<Failure> {
+        let suspected = || Some(self.divergence_error()?.outcome(OutcomeView::Unknown).into());
         self.node.failure().or_else(suspected)
     }
 
-    /// The answer to every call about accounts while this node is a suspect, or belongs to the
-    /// later of two clusters with one id.
-    fn suspicion(&self) -> Option<Problem> {
+    /// The error for all account calls while this replica is suspected of divergence, or belongs to
+    /// the later of two clusters that were bootstrapped with one ID.
+    fn divergence_error(&self) -> Option<Problem> {
         if let Some(two) = self.founded_again() {
             return Some(Problem::new(Reason::NodeNotServing, two.to_string()));
         }
@@ -148,17 +156,17 @@ impl Shard {
         Some(Problem::new(Reason::NodeNotServing, why))
     }
 
-    /// The rows of a realm in a view, with its secrets.
+    /// The rows of a realm in a view, with the keys to decrypt its secrets.
     pub fn rows(&self, view: Arc<dyn View>, realm: Arc<Versioned<Realm>>) -> RowView {
         RowView::new(view, realm).opening(&self.keys.ring)
     }
 
-    /// The result of a read from the applied state.
+    /// Runs `read` on the applied state, without a read barrier. An unreadable row stops the node.
     pub fn look<T>(&self, read: impl FnOnce(&dyn View) -> Result<T, EngineError>) -> Result<T, Failure> {
         read(&*self.group.view()).map_err(|error| self.stop_on_unreadable_row(&error))
     }
 
-    /// Whether this node lacks a key with which secrets are sealed.
+    /// Whether this node lacks one of the data keys that encrypt secrets.
     pub fn is_locked(&self) -> bool {
         self.look(schema::keys::read)
             .is_ok_and(|stored| self.keys.is_locked(&stored.value))
@@ -182,14 +190,16 @@ impl Shard {
         )
     }
 
-    /// Rejects clients once the node has stopped, and while it is a suspect. While the node starts,
-    /// calls are admitted, and those that need a leader wait for one. While it drains or is about
-    /// to stop, it has told its clients to leave, but still answers those that have not noticed.
+    /// Rejects clients once the node has stopped, and while it is suspected of divergence. While
+    /// the node starts, calls are admitted, and those that need a leader wait for one. While it
+    /// drains or is about to stop, it has told its clients to leave, but still answers those that
+    /// have not noticed.
     pub(crate) fn serving(&self) -> Result<(), Failure> {
         if self.node.lifecycle.phase() >= Phase::Stopped {
-            return Err(turned_away());
+            return Err(stopping_error());
         }
-        self.suspicion().map_or(Ok(()), |problem| Err(problem.into()))
+        self.divergence_error()
+            .map_or(Ok(()), |problem| Err(problem.into()))
     }
 
     /// The consistency token of an answer that reflects the log up to `index`.
@@ -229,7 +239,7 @@ impl Shard {
     }
 }
 
-/// The size of these families together, bytes.
+/// The total size of these column families, in bytes.
 pub fn size_of(usage: &Usage, families: &[Family]) -> u64 {
     let wanted = usage
         .families

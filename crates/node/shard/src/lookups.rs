@@ -1,9 +1,9 @@
-//! Caches the answers to lookups by key, because a session is checked many times between two
+//! Caches the responses to lookups by key, because a session is checked many times between two
 //! changes. Without the cache, each check hashes five keys, decodes four rows and decrypts one.
 //!
-//! Nothing invalidates an entry. Instead, each read judges it anew: none of the rows that it was
-//! made from has been written, the realm has the same rules, and the item has not expired. So an
-//! entry is used only if reading the rows would give the same answer.
+//! Writes do not invalidate entries. Instead, each read validates its entry: none of the source
+//! rows has been written, the realm's rules are unchanged, and the item has not expired. So an
+//! entry is used only if reading the rows would give the same response.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -23,17 +23,17 @@ use quick_cache::{Equivalent, Weighter};
 use crate::Shard;
 use crate::rows::FreshRows;
 
-/// How often the cache is emptied. An entry that is no longer valid may have erased data.
-const KEPT_MAX: Duration = Duration::from_secs(60);
-/// How many entries are freed before other tasks get a turn.
-const FREED_TOGETHER: usize = 128;
+/// How often the cache is cleared, because a stale entry may still hold erased data.
+const CLEAR_INTERVAL: Duration = Duration::from_secs(60);
+/// How many entries are freed before yielding to other tasks.
+const FREED_PER_YIELD: usize = 128;
 /// Memory used by an entry besides the bytes of its key and its answer.
 const OVERHEAD_BYTES: usize = size_of::<Entry>() + 224;
-/// A larger answer would push out many others.
+/// Larger responses are not cached, because each would evict many others.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 /// The number of the field `consistency_token` in [`LookupItemResponse`].
 const TOKEN_FIELD: u32 = 4;
-/// That of `check_time`, and the most bytes that it takes.
+/// The number of the field `check_time`, and its largest encoded size.
 const CHECK_TIME_FIELD: u32 = 7;
 const CHECK_TIME_BYTES_MAX: usize = 16;
 
@@ -47,11 +47,11 @@ impl Equivalent<Key<ItemPlace>> for Key<&ItemPlace> {
 }
 
 struct Entry {
-    /// An encoded response, without an account, a consistency token and the time of the check.
+    /// The encoded response, without the account, the consistency token and the check time.
     answer: Vec<u8>,
-    /// Whether its item has `session`.
+    /// Whether the item is a session.
     has_session: bool,
-    /// Whether that lacks its ID, because the upgrade was not final.
+    /// Whether the session lacks its ID, because it was cached before the upgrade was finalized.
     lacks_id: bool,
     end: Option<Millis>,
     rows: Footprint,
@@ -68,7 +68,7 @@ impl Weighter<Key<ItemPlace>, Arc<Entry>> for Weight {
     }
 }
 
-/// The answers to recent lookups.
+/// The cache of responses to recent lookups.
 pub struct Lookups(Cache<Key<ItemPlace>, Arc<Entry>, Weight, RandomState>);
 
 impl Lookups {
@@ -84,8 +84,8 @@ impl Lookups {
         ))
     }
 
-    /// The encoded answer that these rows would give when the log clock shows `clock`, with this
-    /// consistency token and time of the check, and when its item expires. `None`: it is not known.
+    /// The cached response, completed with this consistency token and check time, and the expiry of
+    /// its item. `None`: there is no entry that is valid for these rows at the log clock `clock`.
     pub fn get(
         &self,
         fresh: &FreshRows<'_>,
@@ -98,7 +98,7 @@ impl Lookups {
             && (entry.realm == fresh.realm_stamp() || planted!("lookup-outlives-its-realm"))
             && entry.end.is_none_or(|end| clock < end)
             && !(entry.lacks_id && fresh.shard.has(Feature::WholeSessions));
-        // Simulated stores are so small that no entry would ever be pushed out.
+        // Simulated stores are too small for evictions, so the simulation injects them.
         if !is_valid || unlucky!("lookups.entry-was-pushed-out") {
             return None;
         }
@@ -113,7 +113,7 @@ impl Lookups {
         Some((answer.into(), entry.end))
     }
 
-    /// Keeps an answer that was made from nothing but the realm and `rows`, and holds until `end`.
+    /// Caches a response that depends only on the realm and `rows`, and is valid until `end`.
     pub fn put(
         &self,
         fresh: &FreshRows<'_>,
@@ -141,13 +141,13 @@ impl Lookups {
     }
 }
 
-/// Empties the cache regularly, as long as the node runs.
+/// Clears the cache periodically, as long as the node runs.
 pub async fn expire(shard: Arc<Shard>) {
     loop {
-        tokio::time::sleep(KEPT_MAX).await;
-        // In steps, because freeing a large cache at once would stop all lookups.
+        tokio::time::sleep(CLEAR_INTERVAL).await;
+        // In chunks, because freeing a large cache at once would block all lookups.
         let mut entries = shard.lookups.0.drain();
-        while entries.by_ref().take(FREED_TOGETHER).count() > 0 {
+        while entries.by_ref().take(FREED_PER_YIELD).count() > 0 {
             tokio::task::yield_now().await;
         }
     }

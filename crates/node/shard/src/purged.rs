@@ -1,7 +1,8 @@
-//! Finds a realm for the calls that outlast it: streams of changes, consumers and receipts.
+//! Resolves a realm for the calls that still work after its purge: change streams, consumers and
+//! receipts.
 //!
-//! A later realm may have the name of a purged one, and belong to another team. So roles in one
-//! realm never apply to a purged one. Its own pipelines may still finish their work.
+//! A new realm may reuse the name of a purged one, and belong to another team. So roles granted for
+//! that name never apply to the purged realm. Only its former pipelines may finish their work.
 
 use std::sync::Arc;
 
@@ -15,14 +16,15 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::{Shard, realms, rules};
 
-/// A realm that exists, or has existed.
-pub enum Known {
-    /// It is in use, or its deletion can be undone.
+/// A realm that exists, or was purged.
+pub enum KnownRealm {
+    /// The realm is in use, or its deletion can still be undone.
     Present(Arc<Versioned<Realm>>),
+    /// The record that remains of a purged realm.
     Purged(PurgedRealm),
 }
 
-impl Known {
+impl KnownRealm {
     /// The realm with this name and number, or else the newest with this name. The caller needs one
     /// of these roles for it.
     pub fn find(
@@ -40,10 +42,10 @@ impl Known {
             let all =
                 purged_realm::named(&**view, name).map_err(|error| shard.stop_on_unreadable_row(&error))?;
             if let Some(purged) = all.into_iter().rfind(|purged| is_meant(purged.number)) {
-                if !may_finish(shard, &purged, caller, roles)? {
+                if !is_unfinished_pipeline(shard, &purged, caller, roles)? {
                     rules::require(shard, caller, None, roles)?;
                 }
-                return Ok(Known::Purged(purged));
+                return Ok(KnownRealm::Purged(purged));
             }
         }
         let realm = present?;
@@ -51,21 +53,22 @@ impl Known {
             realms::require_in_use(&realm.value)?;
         }
         rules::require(shard, caller, Some(name), roles)?;
-        Ok(Known::Present(realm))
+        Ok(KnownRealm::Present(realm))
     }
 
+    /// The realm's number, which is never reused.
     pub fn number(&self) -> RealmNumber {
         match self {
-            Known::Present(realm) => realm.value.number,
-            Known::Purged(purged) => purged.number,
+            KnownRealm::Present(realm) => realm.value.number,
+            KnownRealm::Purged(purged) => purged.number,
         }
     }
 
     /// Refuses a realm that is deleted or purged.
     pub fn require_in_use(&self) -> Result<(), Problem> {
         match self {
-            Known::Present(realm) => realms::require_in_use(&realm.value),
-            Known::Purged(purged) => Err(Problem::new(
+            KnownRealm::Present(realm) => realms::require_in_use(&realm.value),
+            KnownRealm::Purged(purged) => Err(Problem::new(
                 Reason::RealmNotFound,
                 format!("the realm {} was purged", purged.id),
             )),
@@ -73,18 +76,24 @@ impl Known {
     }
 }
 
-/// Whether a caller without one of these roles may make a call about a realm, because the realm is
-/// purged and the caller was its pipeline.
+/// Whether the call is allowed without one of these roles, because the realm is purged and the
+/// caller was one of its pipelines.
 pub fn admits(shard: &Shard, name: &RealmId, caller: &Caller, roles: &[Role]) -> bool {
     roles == [Role::Pipeline]
         && matches!(
-            Known::find(shard, &shard.group.view(), (name, None), (caller, roles)),
-            Ok(Known::Purged(_))
+            KnownRealm::find(shard, &shard.group.view(), (name, None), (caller, roles)),
+            Ok(KnownRealm::Purged(_))
         )
 }
 
-/// An operator ends this right by deleting the consumer.
-fn may_finish(shard: &Shard, purged: &PurgedRealm, caller: &Caller, roles: &[Role]) -> Result<bool, Failure> {
+/// Whether a former pipeline may still read a purged realm's changes. An operator revokes this
+/// right by deleting the consumer.
+fn is_unfinished_pipeline(
+    shard: &Shard,
+    purged: &PurgedRealm,
+    caller: &Caller,
+    roles: &[Role],
+) -> Result<bool, Failure> {
     let caller = caller.as_str();
     if roles != [Role::Pipeline] || purged.pipelines.iter().all(|name| name != caller) {
         return Ok(false);

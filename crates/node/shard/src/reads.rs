@@ -1,14 +1,14 @@
-//! Reads: how fresh a view must be, and how it gets there. Any node serves them.
+//! Read consistency: waits until the local state is fresh enough for a read. Any node serves reads.
 //!
 //! - *Linearizable*: one ReadIndex round confirms the leader and its index for all readers waiting
-//!   at the time. Then this node applies the log up to that index.
-//!   The reads of a batch have passed that barrier [together](after_barrier).
+//!   at the time. Then this node applies the log up to that index. The reads of a batch pass that
+//!   barrier [together](after_barrier).
 //! - *Stale within a bound*: served immediately if this node has heard from a quorum recently
 //!   enough. Otherwise it asks for a ReadIndex round, and refuses the read only if that fails.
 //! - *At least a token*: waits until this node has applied the log up to the token's index.
 //!
-//! A damaged replica skips entries, and so lacks writes although it has applied the log. So reads
-//! also wait while the state is in doubt, until another member has confirmed it.
+//! A diverged replica skips entries, and so lacks writes although it has applied the log. So while
+//! its state is unconfirmed, reads also wait until another member has confirmed it.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -27,34 +27,34 @@ use holdfast_wire::status::Reason;
 use crate::{SHARD, Shard};
 
 /// How long a barrier is retried while there is no leader. Longer than two elections.
-const PATIENCE: Duration = Duration::from_secs(8);
+const BARRIER_RETRY_WINDOW: Duration = Duration::from_secs(8);
 /// The pause between two attempts. A change of leadership ends it early.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a read waits until another member confirms the state. That takes one comparison.
-const CONFIRMATION: Duration = Duration::from_secs(2);
+/// How long a read waits for another member to confirm this replica's state digest.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a read has failed whose barrier took too long.
+/// The error message of a read whose barrier timed out.
 pub const UNCONFIRMED: &str = "no leader confirmed the read in time";
 
-/// Number of records after which other tasks get a chance to run.
-pub const ROWS_PER_TURN: usize = 256;
+/// How many records a scan reads before it yields to other tasks.
+pub const ROWS_PER_YIELD: usize = 256;
 
-/// How a read barrier has ended.
-pub type Passed = Result<(), Failure>;
+/// The result of a read barrier.
+pub type BarrierResult = Result<(), Failure>;
 
 tokio::task_local! {
-    static PASSED: Cell<Option<Passed>>;
+    static BATCH_BARRIER: Cell<Option<BarrierResult>>;
 }
 
-/// Runs a read for which a barrier has begun since the read arrived. Its first view needs no other
-/// one. A later view does, because the read then wants newer rows.
-pub fn after_barrier<F: Future>(passed: Option<Passed>, read: F) -> impl Future<Output = F::Output> {
-    PASSED.scope(Cell::new(passed), read)
+/// Runs a read with the result of a barrier that began after the read arrived. The read's first
+/// view reuses that result. A later view passes a new barrier, because it needs newer rows.
+pub fn after_barrier<F: Future>(passed: Option<BarrierResult>, read: F) -> impl Future<Output = F::Output> {
+    BATCH_BARRIER.scope(Cell::new(passed), read)
 }
 
 /// A view that is fresh enough.
 pub struct FreshView {
-    /// The rows.
+    /// A snapshot of the rows.
     pub view: Arc<dyn View>,
     /// The index of the last log entry that the view reflects.
     pub index: u64,
@@ -68,18 +68,18 @@ pub async fn fresh_view(
 ) -> Result<FreshView, Failure> {
     if let Some(token) = &freshness.at_least {
         // Rare steps are boxed, because every read copies this future several times.
-        Box::pin(reach(shard, token, deadline)).await?;
+        Box::pin(wait_for_token(shard, token, deadline)).await?;
     }
     match freshness.mode {
-        ReadMode::Linearizable => match PASSED.try_with(Cell::take) {
+        ReadMode::Linearizable => match BATCH_BARRIER.try_with(Cell::take) {
             Ok(Some(passed)) => passed?,
             _ => Box::pin(read_barrier(shard, deadline)).await?,
         },
         ReadMode::Stale(None) => {}
-        ReadMode::Stale(Some(bound)) => within(shard, bound, deadline).await?,
+        ReadMode::Stale(Some(bound)) => require_fresher_than(shard, bound, deadline).await?,
     }
     if matches!(freshness.mode, ReadMode::Stale(_)) {
-        // Before the view is taken, because the state only gets newer.
+        // Measured before the view is taken, so the view is at least this fresh.
         let share = if planted!("staleness-understated") { 10 } else { 1 };
         stages::note_staleness(shard.group.staleness().map(|age| age / share));
     }
@@ -88,7 +88,7 @@ pub async fn fresh_view(
         .group
         .view_at()
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    // A read that accepts any age must also work on a node that reaches no other.
+    // A read that accepts any staleness must also work on an isolated node.
     let accepts_any = freshness.at_least.is_none() && matches!(freshness.mode, ReadMode::Stale(None));
     if !accepts_any || (!shard.group.is_state_confirmed() && shard.group.confirmed_leader().is_some()) {
         confirmed(shard, deadline).await?;
@@ -97,12 +97,12 @@ pub async fn fresh_view(
     Ok(FreshView { view, index })
 }
 
-/// Waits until another member has confirmed the state that this node has now. Usually one has.
+/// Waits until another member has confirmed this replica's current state. Usually one already has.
 pub async fn confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
     if shard.group.is_state_confirmed() {
         return shard.serving();
     }
-    let give_up = deadline.at_most(CONFIRMATION);
+    let give_up = deadline.at_most(CONFIRMATION_TIMEOUT);
     let waited = Box::pin(shard.group.wait_state_confirmed(give_up.at())).await;
     shard.serving()?;
     waited.map_err(|_| {
@@ -113,7 +113,7 @@ pub async fn confirmed(shard: &Shard, deadline: Deadline) -> Result<(), Failure>
 
 /// Passes a read barrier, and retries during an election.
 pub async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failure> {
-    let give_up = deadline.at_most(PATIENCE);
+    let give_up = deadline.at_most(BARRIER_RETRY_WINDOW);
     let mut leadership = shard.group.leadership();
     if planted!("barrier-skipped") && leadership.borrow().ready {
         return Ok(());
@@ -151,12 +151,12 @@ pub async fn read_barrier(shard: &Shard, deadline: Deadline) -> Result<(), Failu
     }
 }
 
-async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<(), Failure> {
+async fn require_fresher_than(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<(), Failure> {
     let fresh = |shard: &Shard| shard.group.staleness().is_some_and(|age| age <= bound);
     if fresh(shard) || (planted!("replica-ignores-the-bound") && shard.node.config.node.read_replica) {
         return Ok(());
     }
-    // A read replica can be cut off for hours, and no login should wait for its deadline then.
+    // A read replica can be partitioned for hours. Logins should then fail fast, not time out.
     let is_cut_off = shard.node.config.node.read_replica
         && shard.group.staleness().is_some()
         && shard.group.confirmed_leader().is_none();
@@ -175,7 +175,7 @@ async fn within(shard: &Shard, bound: Duration, deadline: Deadline) -> Result<()
     ))
 }
 
-async fn reach(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
+async fn wait_for_token(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
     stages::enter(Stage::Token);
     if token.cluster != shard.node.token_cluster() || token.shard != SHARD {
         let violation = FieldViolation::new(AT_LEAST_FIELD, "is a token of another cluster");

@@ -15,9 +15,9 @@ use parking_lot::{Mutex, MutexGuard};
 #[derive(Default)]
 pub struct RealmCache {
     read: Mutex<BTreeMap<RealmNumber, LastRead>>,
-    /// The number that each name had last. After a purge, another realm can have the name.
+    /// The last known number of each realm name. After a purge, a new realm can reuse the name.
     numbers: Mutex<BTreeMap<RealmId, RealmNumber>>,
-    /// All realms of a view, and the number of its newest one.
+    /// The index of all realm names, with the highest realm number at the time it was built.
     all: Mutex<Option<(RealmNumber, BTreeMap<RealmId, RealmNumber>)>>,
 }
 
@@ -77,8 +77,8 @@ impl RealmCache {
         self.numbers.lock().get(name).copied()
     }
 
-    /// Looks for a name among all realms. They are read again only after one was created, so that
-    /// a call with an unknown name is cheap. The realm that is found may be purged by now.
+    /// Looks up a name among all realms. The index is rebuilt only after a realm was created, so a
+    /// call with an unknown name is cheap. The realm found may have been purged since.
     pub(crate) fn search(
         &self,
         view: &Arc<dyn View>,
@@ -93,7 +93,7 @@ impl RealmCache {
         {
             return Ok(all.get(name).copied());
         }
-        // The cache does not grow with the realms that come and go.
+        // Keeps the cache from growing as realms are created and purged.
         self.forget_purged(view)?;
         let all =
             schema::realm::all(&**view).map(|realm| realm.map(|realm| (realm.value.id, realm.value.number)));

@@ -11,7 +11,8 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::Shard;
 
-/// Whether the first leader has created the default realm, and stored the cluster's feature level.
+/// Whether the bootstrap is complete: the first leader has created the default realm, and stored
+/// the cluster's feature level.
 pub fn is_founded(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
     let realm = holdfast_storage::schema::realm::read(view, DEFAULT);
     Ok(realm
@@ -19,7 +20,7 @@ pub fn is_founded(shard: &Shard, view: &dyn View) -> Result<bool, Failure> {
         .is_some())
 }
 
-/// The failure of a request that comes before the cluster [`is_founded`].
+/// The failure of a request that arrives before the cluster [`is_founded`].
 pub fn not_founded() -> Failure {
     Failure::new(Reason::NodeNotServing, "the cluster is being set up; try again")
 }

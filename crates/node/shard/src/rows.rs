@@ -1,8 +1,8 @@
 //! The rows of one realm, for the calls that read them.
 //!
 //! A call that finds its rows in memory is answered at once. Otherwise the rows are fetched on
-//! other threads, many at a time ([`holdfast_storage::reading`]). Before a call waits for
-//! anything, what it has read so far counts as a [`Draft`].
+//! other threads, many at a time ([`holdfast_storage::reading`]). Before a call waits for anything,
+//! it reserves memory for its partial response, as a [`Draft`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,23 +27,23 @@ use parking_lot::Mutex;
 use crate::reads::{FreshView, fresh_view};
 use crate::{Shard, realms};
 
-/// No answer keeps more than this of the rows that were read for it.
+/// The most row data that one response retains.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// A realm's rows, as fresh as a call requires.
 pub struct FreshRows<'s> {
     pub(super) shard: &'s Shard,
     pub(super) deadline: Deadline,
-    /// Whether the call accepts old rows.
+    /// Whether the call is a stale read.
     pub(super) is_stale: bool,
     realm: Arc<Versioned<Realm>>,
-    /// For scans.
+    /// The underlying snapshot, for scans.
     pub view: Arc<dyn View>,
     /// The index of the last log entry that the rows reflect.
     pub index: u64,
     /// How much of each account is decoded.
     detail: Detail,
-    /// How much of the rows the call may have kept, bytes.
+    /// An upper bound on the row data that the call has retained, in bytes.
     kept: AtomicUsize,
     draft: Mutex<Draft>,
 }
@@ -77,8 +77,8 @@ fn detail_for(mask: Option<&ReadMask>) -> Detail {
 }
 
 impl FreshRows<'_> {
-    /// The same rows, for an answer whose accounts have this mask. `None`: it has no accounts.
-    /// Their attributes are decoded only if the answer needs them.
+    /// Sets the read mask of the response, so that attributes are decoded only if it selects them.
+    /// `None`: the response has no accounts.
     pub fn for_mask(self, mask: Option<&ReadMask>) -> Self {
         let detail = detail_for(mask);
         FreshRows { detail, ..self }
@@ -89,6 +89,7 @@ impl FreshRows<'_> {
         self.realm.stamp
     }
 
+    /// The realm, as of these rows.
     pub fn realm(&self) -> &Realm {
         &self.realm.value
     }
@@ -103,7 +104,7 @@ impl FreshRows<'_> {
         Ok(self.shard.state_in(&*self.view)?.stamp.millis())
     }
 
-    /// The session stamp of an account from these rows, or an empty text before there are any.
+    /// The session stamp of an account. Empty while the cluster's feature level lacks sessions.
     pub fn session_stamp(&self, account: &Account) -> Result<String, Failure> {
         Ok(match self.shard.state_in(&*self.view)?.has(Feature::Sessions) {
             true => SessionStamp::of(self.realm(), account).to_string(),
@@ -111,13 +112,14 @@ impl FreshRows<'_> {
         })
     }
 
-    /// An item of these rows for a response.
+    /// Converts an item that was read from these rows into its response message.
     pub fn item_message(&self, name: String, place: &ItemPlace, item: Item) -> v1::Item {
         let rules = || self.realm().config.collections.get(&place.collection);
         let mut session = item
             .session
             .and_then(|_| items::session_to_message(rules()?, &item));
-        // Until the upgrade is final, no write stores these two, so they would not last.
+        // No write stores these two fields until the upgrade is finalized, so they would not be
+        // stable.
         if let Some(session) = session
             .as_mut()
             .filter(|_| !self.shard.has(Feature::WholeSessions))
@@ -135,15 +137,15 @@ impl FreshRows<'_> {
         self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
     }
 
-    /// The same for an answer whose accounts have this mask. See [`Self::for_mask`].
+    /// Like [`Self::rows_in`], for a response with this read mask. See [`Self::for_mask`].
     pub fn rows_for(&self, view: Arc<dyn View>, mask: Option<&ReadMask>) -> RowView {
         self.shard
             .rows(view, self.realm.clone())
             .with_detail(detail_for(mask))
     }
 
-    /// The result of `read`. It may be called more than once, and may find rows missing that exist,
-    /// so it must have no effects.
+    /// Runs `read`, fetching rows from disk as needed. `read` may run several times, and early runs
+    /// see uncached rows as absent, so it must have no side effects.
     pub async fn read<T>(&self, read: impl Fn(&RowView) -> Result<T, EngineError>) -> Result<T, Failure> {
         let mut readings = [Reading::for_a_read(Likely::Present)];
         self.complete(&mut readings, |_, rows| read(rows)).await?;
@@ -166,10 +168,10 @@ impl FreshRows<'_> {
         readings.iter_mut().map(|reading| self.result(reading)).collect()
     }
 
-    /// Lets other tasks run during a scan whose answer has `bytes` so far.
+    /// Yields to other tasks during a scan whose response has `bytes` so far.
     ///
     /// # Errors
-    /// If there is no memory to keep these bytes until then.
+    /// If no memory can be reserved for these bytes.
     pub async fn pause(&self, bytes: usize) -> Result<(), Failure> {
         self.kept.store(bytes, Ordering::Relaxed);
         self.count_draft(0)?;
@@ -177,7 +179,7 @@ impl FreshRows<'_> {
         Ok(())
     }
 
-    /// Counts what the call has kept, and `more` bytes, because it is about to wait.
+    /// Reserves memory for the retained rows plus `more` bytes, before the call waits.
     pub(super) fn count_draft(&self, more: usize) -> Result<(), Failure> {
         let bytes = self.kept.load(Ordering::Relaxed).min(KEPT_BYTES_MAX) + more;
         self.shard.node.admission.grow(&mut self.draft.lock(), bytes)
@@ -198,8 +200,8 @@ impl FreshRows<'_> {
         Ok(())
     }
 
-    /// Completes readings that have been computed once. Their missing rows are fetched together.
-    /// `read` computes the reading at a position again. `bytes` count as a draft meanwhile.
+    /// Completes readings that have run once, fetching their missing rows in one batch. `read`
+    /// reruns the reading at an index. `bytes` of memory are reserved during the wait.
     pub async fn fetch<T>(
         &self,
         readings: &mut [Reading<T>],

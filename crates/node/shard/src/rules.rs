@@ -1,4 +1,4 @@
-//! The rules about who may do what, as this node has applied them.
+//! The access rules, as this node has applied them.
 
 use std::sync::{Arc, Weak};
 
@@ -26,7 +26,7 @@ struct LastRead {
 }
 
 impl AccessCache {
-    /// The rules in this view. `None`: there has never been one.
+    /// The access rules in this view. `None`: no rule was ever stored.
     pub fn read(&self, view: &Arc<dyn View>) -> Result<Option<Arc<Versioned<AccessRules>>>, EngineError> {
         let known = match &*self.lock() {
             Some(last) if std::ptr::addr_eq(last.view.as_ptr(), Arc::as_ptr(view)) => {
@@ -72,7 +72,7 @@ pub fn require(
     }
 }
 
-/// The refusal of a caller that has none of these roles. It names the one with the fewest rights.
+/// The error for a caller that has none of these roles. It names the least privileged one.
 pub fn refusal(rules: &AccessRules, caller: &str, realm: Option<&RealmId>, roles: &[Role]) -> Problem {
     let missing = roles.first().copied().unwrap_or(Role::Operator).name();
     let has = match rules.roles_of(caller, realm) {

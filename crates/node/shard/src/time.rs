@@ -1,4 +1,4 @@
-//! The cluster's time, and how much of it is certain.
+//! The cluster's time, and how much of it is confirmed.
 
 use holdfast_markers::planted;
 use holdfast_node_base::failure::Failure;
@@ -22,12 +22,12 @@ impl Shard {
         self.time_after(self.group.state().stamp)
     }
 
-    /// The time for evaluating and stamping, and for the ages of what was stamped.
+    /// The steady time, as used to evaluate and timestamp writes, and to compute their age.
     pub fn steady_now(&self) -> Millis {
         self.time().time
     }
 
-    /// Why this node may not stamp. `None`: it may.
+    /// Why this node may not timestamp log entries. `None`: it may.
     pub fn clock_fault(&self) -> Option<String> {
         let log_clock = self.group.state().stamp.millis();
         self.node.clock_guard.fault(self.node.clock.now(), log_clock)
@@ -39,10 +39,10 @@ impl Shard {
         (guard.confirmed() && guard.may_stamp(now, Millis(0))).then_some(now)
     }
 
-    /// Moves the steady time on, after a comparison of the clocks.
+    /// Advances the steady time after a round of clock comparisons.
     pub fn advance_time(&self) {
         let (wall, log) = (self.agreed_clock(), self.group.state().stamp);
-        // A restore confirms the time. It founds a cluster, however old the state is.
+        // A restore bootstraps a new cluster, which confirms the time, however old the data is.
         if let Some(founding) = self.group.founding().filter(|one| Some(one.time) <= wall) {
             let founded = log.era().at(founding.time);
             self.node.steady_time.learn(founded, false, log);
@@ -50,14 +50,14 @@ impl Shard {
         self.node.steady_time.advance(wall, log);
     }
 
-    /// The unconfirmed leaps of the log clock that a view records, milliseconds.
+    /// The sum of the log clock's unconfirmed jumps in this view, in milliseconds.
     pub fn unconfirmed_ms(&self, view: &dyn View) -> Result<u64, Failure> {
         let record = schema::clock::read(view).map_err(|error| self.stop_on_unreadable_row(&error))?;
         Ok(record.value.unconfirmed_ms)
     }
 
-    /// The steady time after the stamp `log`, and the doubt about it if `unconfirmed_ms` are
-    /// recorded.
+    /// The steady time after the stamp `log`, and its uncertainty, given the recorded
+    /// `unconfirmed_ms`.
     pub fn doubt(&self, log: Stamp, unconfirmed_ms: u64) -> (Millis, ClockDoubt) {
         let reading = self.time_after(log);
         let doubt = ClockDoubt {
@@ -71,7 +71,7 @@ impl Shard {
         (reading.time, doubt)
     }
 
-    /// The time that has certainly passed in a view. It decides all that cannot be undone.
+    /// The log clock of a view minus its unconfirmed jumps. Irreversible actions use this time.
     pub fn sure_time(&self, view: &dyn View) -> Result<Millis, Failure> {
         let log = self.state_in(view)?.stamp;
         let (_, doubt) = self.doubt(log, self.unconfirmed_ms(view)?);

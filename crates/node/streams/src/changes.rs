@@ -13,7 +13,7 @@ pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>)
     let mut change = change.event.value;
     if !change.account.is_realm() && !account.is_some_and(|account| may_have_reason(account, &change, time)) {
         change.actor.reason.clear();
-        // Keys may be personal, too.
+        // Item keys may be personal data, too.
         change.items.clear();
     }
     changes::to_message(realm, time, change)
@@ -23,8 +23,8 @@ pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>)
 ///
 /// The reason is free text, which may name the person although it should not. So once the account
 /// is purged or merged, the reasons of earlier changes are left out. The purge or merge itself
-/// keeps its reason, and so does a later release of an identifier. A merged account loses these,
-/// too, when its survivor is gone ([`holdfast_accounts::note_survivor`]).
+/// keeps its reason, and so does a later release of an identifier. A merged account loses even
+/// these reasons once its survivor is purged ([`holdfast_accounts::note_survivor`]).
 fn may_have_reason(account: &Account, change: &ChangeEvent, time: Millis) -> bool {
     match (account.state(), change.kind) {
         (AccountState::Deleted, ChangeKind::Purged) => true,

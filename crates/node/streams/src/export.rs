@@ -1,4 +1,4 @@
-//! ExportAccounts: one frozen view, streamed.
+//! ExportAccounts: streams the accounts of one consistent snapshot.
 //!
 //! The header has the view's position in the change log and the realm's rules. Batches follow as
 //! fast as the caller reads them. A batch is sent every few seconds even if nothing matches the
@@ -19,8 +19,8 @@ use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::access;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::holds::Sight;
-use holdfast_node_shard::reads::{FreshView, ROWS_PER_TURN, fresh_view};
+use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_node_shard::reads::{FreshView, ROWS_PER_YIELD, fresh_view};
 use holdfast_node_shard::{SHARD, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -42,16 +42,16 @@ use crate::Streams;
 /// The stream of answers.
 pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportAccountsResponse, Status>> + Send>>;
 
-/// A batch is sent once it has this many bytes, or after [`BATCH`].
+/// A batch is sent once it has this many bytes, or after [`BATCH_INTERVAL`].
 const BATCH_BYTES: usize = 1024 * 1024;
 /// A batch is sent after this long, even if it is empty.
-const BATCH: Duration = Duration::from_secs(5);
+const BATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of unread batches.
 const UNREAD_MAX: usize = 2;
 /// How long a caller may take to read one batch.
-const READER: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the view may take to become fresh.
-const BEGIN: Duration = Duration::from_secs(15);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export.
 pub async fn start(
@@ -60,13 +60,18 @@ pub async fn start(
     call: &Call,
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
-    let fresh = fresh_view(&streams.shard, &export.freshness, call.deadline.at_most(BEGIN)).await?;
+    let fresh = fresh_view(
+        &streams.shard,
+        &export.freshness,
+        call.deadline.at_most(BEGIN_TIMEOUT),
+    )
+    .await?;
     let realm = realms::by_name(&streams.shard, &fresh.view, &export.realm)?;
     let secrets = export
         .include_secrets
         .then(|| Secrets::open(&streams.shard, &realm, &call.caller))
         .transpose()?;
-    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
@@ -107,24 +112,25 @@ async fn send_all(
     outbox.send(answer(Payload::Header(header))).await?;
     crash_point!("export.begun").await;
     let export = Arc::new(export);
-    let mut filling = Filling::begun(Instant::now());
+    let mut builder = BatchBuilder::begun(Instant::now());
     loop {
         let read = {
             let (view, realm, export) = (fresh.view.clone(), realm.clone(), export.clone());
             let secrets = secrets.clone();
-            move |filling: &mut Filling| filling.read(&view, &realm.value, &export, secrets.as_ref())
+            move |builder: &mut BatchBuilder| builder.read(&view, &realm.value, &export, secrets.as_ref())
         };
-        let (returned, has_more) = streams.node.budget.run(Priority::Lowest, filling, read).await;
-        filling = returned;
+        let (returned, has_more) = streams.node.budget.run(Priority::Lowest, builder, read).await;
+        builder = returned;
         let has_more = has_more.map_err(|error| streams.shard.stop_on_unreadable_row(&error))?;
         let now = Instant::now();
-        let is_last = !has_more && !filling.batch.accounts.is_empty();
-        if filling.is_due(now) || is_last {
+        let is_last = !has_more && !builder.batch.accounts.is_empty();
+        if builder.is_due(now) || is_last {
             secrets
                 .iter()
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
-            Sight::of(&streams.shard, &call.caller, Some(&realm.value.id)).limit(&mut filling.batch.accounts);
-            outbox.send(answer(Payload::Batch(filling.take(now)))).await?;
+            HoldRedactor::of(&streams.shard, &call.caller, Some(&realm.value.id))
+                .redact(&mut builder.batch.accounts);
+            outbox.send(answer(Payload::Batch(builder.take(now)))).await?;
         }
         if !has_more {
             return Ok(());
@@ -142,8 +148,8 @@ fn answer(payload: Payload) -> v1::ExportAccountsResponse {
     }
 }
 
-/// The next batch.
-struct Filling {
+/// The batch that is being filled.
+struct BatchBuilder {
     batch: v1::ExportBatch,
     bytes: usize,
     since: Instant,
@@ -151,9 +157,9 @@ struct Filling {
     last: Option<AccountId>,
 }
 
-impl Filling {
+impl BatchBuilder {
     fn begun(now: Instant) -> Self {
-        Filling {
+        BatchBuilder {
             batch: v1::ExportBatch::default(),
             bytes: 0,
             since: now,
@@ -161,7 +167,7 @@ impl Filling {
         }
     }
 
-    /// Reads the next accounts, until the batch is full or other streams should have their turn.
+    /// Reads the next accounts, until the batch is full or it is time to yield to other streams.
     /// Returns whether there may be more.
     fn read(
         &mut self,
@@ -171,7 +177,7 @@ impl Filling {
         secrets: Option<&Secrets>,
     ) -> Result<bool, EngineError> {
         let mut rows = schema::account::accounts_after(&**view, realm, self.last.as_ref());
-        for _ in 0..ROWS_PER_TURN {
+        for _ in 0..ROWS_PER_YIELD {
             let Some(row) = rows.next().transpose()? else {
                 return Ok(false);
             };
@@ -198,7 +204,7 @@ impl Filling {
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        self.bytes >= BATCH_BYTES || now.duration_since(self.since) >= BATCH
+        self.bytes >= BATCH_BYTES || now.duration_since(self.since) >= BATCH_INTERVAL
     }
 
     fn take(&mut self, now: Instant) -> v1::ExportBatch {
@@ -215,16 +221,19 @@ mod tests {
     #[test]
     fn a_batch_is_sent_after_a_while_even_if_it_is_empty() {
         let begun = Instant::now();
-        let mut filling = Filling::begun(begun);
-        assert!(!filling.is_due(begun));
-        assert!(filling.is_due(begun + BATCH));
-        assert!(filling.take(begun + BATCH).accounts.is_empty());
-        assert!(!filling.is_due(begun + BATCH), "the next one begins then");
+        let mut builder = BatchBuilder::begun(begun);
+        assert!(!builder.is_due(begun));
+        assert!(builder.is_due(begun + BATCH_INTERVAL));
+        assert!(builder.take(begun + BATCH_INTERVAL).accounts.is_empty());
+        assert!(
+            !builder.is_due(begun + BATCH_INTERVAL),
+            "the next one begins then"
+        );
         let large = v1::Account {
             display_name: "x".repeat(BATCH_BYTES),
             ..v1::Account::default()
         };
-        filling.add(large);
-        assert!(filling.is_due(begun + BATCH));
+        builder.add(large);
+        assert!(builder.is_due(begun + BATCH_INTERVAL));
     }
 }

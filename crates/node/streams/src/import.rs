@@ -1,20 +1,20 @@
 //! ImportAccounts: receives a stream of items and answers with a stream of results, in order.
 //!
 //! Any node can receive the stream. It sends the items to the leader, so an import continues after
-//! a change of leader. An item's request id is derived from the import's id, the item's index and a
-//! *birth time* (see [`progress`]). So a repeated item finds its own request record
-//! and has no second effect. If an attempt has no final result (no leader, overload, an unknown
-//! outcome), the node repeats it with the same request id ([`attempts`]). After a
-//! minute without a result the stream ends, and the caller resumes the import with another stream.
+//! a change of leader. An item's request ID is derived from the import's ID, the item's index and a
+//! *birth time* (see [`progress`]). So a retried item finds its own request record and has no
+//! second effect. If an attempt has no final result (no leader, overload, an unknown outcome), the
+//! node retries it with the same request ID ([`attempts`]). After a minute without a result the
+//! stream ends, and the caller resumes the import with another stream.
 //!
-//! Items take effect in the order of the stream. The node sends what waits as one *job*. A job has
-//! its turn once the one before it has all its results. If this node leads and its budget is wide,
-//! the jobs that wait are converted and evaluated in advance, each in a task of its own. So an
-//! import uses several cores, and waits for many disk reads at once. Otherwise the leader divides a
-//! job into small steps, with room for requests between them.
+//! Items take effect in the order of the stream. The node sends the queued items as one *job*. A
+//! job's turn comes once the previous job has all its results. If this node leads and the budget
+//! for bulk work allows it, waiting jobs are converted and evaluated in advance, each in its own
+//! task. So an import uses several cores, and overlaps many disk reads. Otherwise the leader
+//! divides a job into small steps, with room for requests between them.
 //!
-//! Until an upgrade from release 0.1.0 is final, the node sends each item separately, and many are
-//! in progress at the same time. [`level1`] does that.
+//! Until an upgrade from release 0.1.0 is finalized, the node sends each item separately, and many
+//! are in progress at the same time. [`level1`] does that.
 //!
 //! The import's position is stored every second. Each answer carries the last stored position.
 //!
@@ -58,28 +58,28 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
-use self::attempts::{Attempts, Finished, ITEM, Turn};
+use self::attempts::{Attempts, Finished, ITEM_RETRY_WINDOW, Turn};
 use super::outbox::Outbox;
 
 /// The stream of answers.
 pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ImportAccountsResponse, Status>> + Send>>;
 
 /// How long a caller may take to send the next item, or to read a result.
-const IDLE: Duration = Duration::from_secs(600);
-/// The position is stored after this many results, or after [`CHECKPOINT`].
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The position is stored after this many results, or after [`CHECKPOINT_INTERVAL`].
 const CHECKPOINT_ITEMS: u64 = 1_000;
 /// The position is stored after this long, if it has changed.
-const CHECKPOINT: Duration = Duration::from_secs(1);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many indexes are reserved beyond the newest item. An item starts only once its index is
 /// reserved (see [`progress`]).
 const RESERVE: u64 = 20_000;
 /// Maximum number of items in one message.
 const BATCH_ITEMS_MAX: usize = 1_000;
-/// Maximum size of the items of a job. A larger item is sent alone.
-const TOGETHER_BYTES_MAX: usize = 512 * 1024;
-/// While other jobs are in progress, another one begins only with this many items, or if it is
-/// full. Each job waits for a commit of its own, so small ones would make an import slow.
-const TOGETHER_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
+/// The size limit of a job's items. A larger item is sent alone.
+const JOB_BYTES_MAX: usize = 512 * 1024;
+/// While other jobs are in progress, a new job needs this many items, unless it is full. Each job
+/// waits for its own commit, so small jobs would make an import slow.
+const JOB_ITEMS_MIN: usize = IMPORT_JOB_ITEMS_MAX / 2;
 /// An answer takes no more results once it has this many bytes. It stays well below 4 MiB, even if
 /// the last item was rejected for many reasons.
 const ANSWER_BYTES: usize = 1024 * 1024;
@@ -102,14 +102,14 @@ pub async fn start(
     let calls = calls.clone();
     let begin = async {
         let call = Call::of(&calls, request.metadata(), request.extensions(), method, &trace)?;
-        let begun = audit::Begun::new(method, &call, Vec::new);
+        let begun = audit::PendingRecord::new(method, &call, Vec::new);
         if let Err(refusal) = access::admit_for_now(&calls.shard, method.callers, &call).await {
             begun.ended(&calls, Some(refusal.reason()), call.deadline).await;
             return Err(refusal);
         }
         let asked = request.into_inner();
         let permit = calls.shard.admit(Work::Stream, 0)?;
-        let outbox = Outbox::new(UNREAD_MAX, IDLE);
+        let outbox = Outbox::new(UNREAD_MAX, IDLE_TIMEOUT);
         let answers = outbox.answers(calls.shard.clone());
         let deadline = call.deadline;
         let work = {
@@ -118,7 +118,8 @@ pub async fn start(
                 let has_begun = AtomicBool::new(false);
                 let import = Box::pin(Import::new(calls.clone(), call, &outbox, &has_begun).run(asked));
                 let ended = outbox.filled(&calls.shard, import).await;
-                // Items with credentials need a role of their own.
+                // Audited at the end, because items with credentials need another role, and may be
+                // refused late.
                 let error = ended.as_ref().err().map(Failure::reason);
                 begun.ended(&calls, error, deadline).await;
                 outbox.end(ended.map_err(|failure| {
@@ -137,12 +138,12 @@ pub async fn start(
     telemetry::observe(&calls, method, &trace, begin).await
 }
 
-type Step = BoxFuture<'static, Finished>;
+type PendingItems = BoxFuture<'static, Finished>;
 type Checkpoint = BoxFuture<'static, Result<ImportState, Failure>>;
 
-/// The items that can start next: their number and size, and whether they are sent together.
+/// The items that can start next: their number and size, and whether they are sent as one job.
 #[derive(Debug, Clone, Copy, Default)]
-struct Next {
+struct NextItems {
     items: usize,
     bytes: usize,
     is_together: bool,
@@ -162,10 +163,10 @@ struct Import<'o> {
     waiting: VecDeque<v1::ImportItem>,
     waiting_bytes: usize,
     /// Items in progress, in order.
-    steps: FuturesOrdered<Step>,
-    /// The number of these items.
+    steps: FuturesOrdered<PendingItems>,
+    /// The number of items in progress.
     in_progress: usize,
-    /// Which of them must not overtake each other, if they are sent separately.
+    /// Orders conflicting items at feature level 1, where they are sent separately.
     order: Order,
     /// The turn of the next job. `None` before the first job.
     next_turn: Option<Turn>,
@@ -175,10 +176,10 @@ struct Import<'o> {
     position: u64,
     checkpoint: Option<Checkpoint>,
     last_checkpoint: Instant,
-    /// No batch is read before this, because the last one has used up a share.
+    /// No batch is read before this time, because the last one has exhausted a rate limit.
     paused_until: Option<Instant>,
-    /// The items of that batch which the shares have not counted yet.
-    unpaid: usize,
+    /// The items of the last batch that are not yet charged to the rate limits.
+    uncharged: usize,
 }
 
 impl<'o> Import<'o> {
@@ -206,7 +207,7 @@ impl<'o> Import<'o> {
             checkpoint: None,
             last_checkpoint: Instant::now(),
             paused_until: None,
-            unpaid: 0,
+            uncharged: 0,
         }
     }
 
@@ -238,7 +239,7 @@ impl<'o> Import<'o> {
         let calls = self.calls.clone();
         let mut ended = false;
         loop {
-            self.take_what_fits();
+            self.start_what_fits();
             let unreserved = self.waiting.front().map(|item| item.index);
             self.checkpoint_if_due(unreserved.filter(|index| *index > self.state.reserved_through_index));
             let working = !self.steps.is_empty();
@@ -258,7 +259,7 @@ impl<'o> Import<'o> {
                     self.state = stored?;
                 }
                 Some(finished) = self.steps.next(), if working => self.report_results(finished, ended).await?,
-                permit = calls.node.admission.wait_for_room(starved.map_or(0, |next| next.bytes)), if starved.is_some() => {
+                permit = calls.node.admission.reserve_for_import(starved.map_or(0, |next| next.bytes)), if starved.is_some() => {
                     self.take(starved.unwrap_or_default(), permit);
                 }
                 message = next(&mut asked), if room => match message? {
@@ -267,9 +268,9 @@ impl<'o> Import<'o> {
                     Some(Asked::Options(_)) => return Err(invalid("options", "must be sent once")),
                 },
                 () = tokio::time::sleep_until(self.paused_until.unwrap_or(self.last_checkpoint)), if self.paused_until.is_some() => {
-                    self.pay();
+                    self.charge_rate_limits();
                 }
-                () = tokio::time::sleep(CHECKPOINT), if unstored => {}
+                () = tokio::time::sleep(CHECKPOINT_INTERVAL), if unstored => {}
             }
         }
     }
@@ -295,20 +296,20 @@ impl<'o> Import<'o> {
         if batch.items.iter().any(edits) && !self.has(Feature::Undo) {
             return Err(feature_level::not_final());
         }
-        self.unpaid = batch.items.len();
-        self.pay();
+        self.uncharged = batch.items.len();
+        self.charge_rate_limits();
         self.waiting_bytes += batch.items.iter().map(Message::encoded_len).sum::<usize>();
         self.waiting.extend(batch.items);
         Ok(())
     }
 
-    /// Counts items against the shares, until the stream has to pause. A whole batch at once would
-    /// shut out the other calls of these shares for long.
-    fn pay(&mut self) {
+    /// Charges items to the rate limits until the stream has to pause. Charging a whole batch at
+    /// once would block the other calls under these limits for a long time.
+    fn charge_rate_limits(&mut self) {
         self.paused_until = None;
-        while self.unpaid > 0 && self.paused_until.is_none() {
-            let items = self.unpaid.min(holdfast_api::BATCH_ITEMS_MAX);
-            self.unpaid -= items;
+        while self.uncharged > 0 && self.paused_until.is_none() {
+            let items = self.uncharged.min(holdfast_api::BATCH_ITEMS_MAX);
+            self.uncharged -= items;
             self.paused_until = self.calls.rates.charge(&self.calls.shard, &self.call, items);
         }
     }
@@ -317,7 +318,7 @@ impl<'o> Import<'o> {
         feature_level::is_available(&self.calls.shard, feature)
     }
 
-    /// Whether items are sent to the leader together.
+    /// Whether items are sent to the leader in jobs, and not one by one.
     fn is_together(&self) -> bool {
         self.calls.shard.uses_sequencer()
     }
@@ -326,7 +327,7 @@ impl<'o> Import<'o> {
     fn has_room(&self) -> bool {
         if self.is_together() {
             // These items will be the next job.
-            return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < TOGETHER_BYTES_MAX;
+            return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < JOB_BYTES_MAX;
         }
         self.waiting.is_empty() && self.window_left() > 0
     }
@@ -343,49 +344,50 @@ impl<'o> Import<'o> {
     }
 
     /// The items that can start next, as soon as there is memory for them.
-    fn next_step(&self) -> Option<Next> {
+    fn next_step(&self) -> Option<NextItems> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
         if !self.is_together() {
-            return (self.window_left() > 0).then(|| Next {
+            return (self.window_left() > 0).then(|| NextItems {
                 items: 1,
                 bytes: first.encoded_len(),
                 is_together: false,
             });
         }
-        // Items that were sent separately, before an upgrade became final, have no turns.
+        // Items that were sent separately before the upgrade was finalized have no turns, so they
+        // must finish first.
         if !self.steps.is_empty() && self.next_turn.is_none() {
             return None;
         }
         let birth = birth_of(&self.state, first.index);
         let items_max = IMPORT_JOB_ITEMS_MAX.min(self.window_left());
-        let mut next = Next::default();
+        let mut next = NextItems::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();
-            let fits = next.items == 0 || bytes <= TOGETHER_BYTES_MAX;
+            let fits = next.items == 0 || bytes <= JOB_BYTES_MAX;
             if !fits || birth_of(&self.state, item.index) != birth {
                 return Some(next);
             }
-            next = Next {
+            next = NextItems {
                 items: next.items + 1,
                 bytes,
                 is_together: true,
             };
         }
-        (self.steps.is_empty() || next.items >= TOGETHER_ITEMS_MIN).then_some(next)
+        (self.steps.is_empty() || next.items >= JOB_ITEMS_MIN).then_some(next)
     }
 
     /// Starts items while there is memory for them.
-    fn take_what_fits(&mut self) {
+    fn start_what_fits(&mut self) {
         while let Some(next) = self.next_step()
-            && let Some(permit) = self.calls.node.admission.room_now(next.bytes)
+            && let Some(permit) = self.calls.node.admission.try_reserve_for_import(next.bytes)
         {
             self.take(next, permit);
         }
     }
 
     /// Starts the next items.
-    fn take(&mut self, next: Next, permit: Permit) {
+    fn take(&mut self, next: NextItems, permit: Permit) {
         let items: Vec<_> = self.waiting.drain(..next.items).collect();
         self.waiting_bytes -= next.bytes;
         self.in_progress += next.items;
@@ -406,10 +408,10 @@ impl<'o> Import<'o> {
                 birth_ms,
                 items,
             };
-            let (pass_on, next_turn) = Turn::new();
+            let (turn_sender, next_turn) = Turn::new();
             let turn = self.next_turn.replace(next_turn);
             // The task ends when its handle is dropped.
-            let (job, handle) = attempts.in_turn(steps, turn, pass_on).remote_handle();
+            let (job, handle) = attempts.in_turn(steps, turn, turn_sender).remote_handle();
             self.calls.node.tasks.spawn(job.in_current_span());
             self.steps.push_back(handle.boxed());
         } else {
@@ -419,8 +421,8 @@ impl<'o> Import<'o> {
 
     /// Reports the next results in order, and the results after them that are ready.
     async fn report_results(&mut self, finished: Finished, ended: bool) -> Result<(), Failure> {
-        // The log commits changes in groups, so other items are complete, too. Their tasks run now,
-        // and one response can carry all the results.
+        // Group commit has probably completed other items too. Yielding lets their tasks finish, so
+        // that one response carries all the results.
         tokio::task::yield_now().await;
         let Finished {
             mut results,
@@ -473,7 +475,8 @@ impl<'o> Import<'o> {
             return;
         }
         let moved = self.position - self.state.resume_after_index.min(self.position);
-        let due = moved >= CHECKPOINT_ITEMS || (moved > 0 && self.last_checkpoint.elapsed() >= CHECKPOINT);
+        let due =
+            moved >= CHECKPOINT_ITEMS || (moved > 0 && self.last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL);
         if due || waiting.is_some() {
             self.last_checkpoint = Instant::now();
             let through = waiting.unwrap_or(self.newest) + RESERVE;
@@ -494,7 +497,7 @@ impl<'o> Import<'o> {
             mode: self.options.mode,
             restore: Some(self.options.restore),
         };
-        let (calls, call) = (self.calls.clone(), self.call.at_most(ITEM));
+        let (calls, call) = (self.calls.clone(), self.call.at_most(ITEM_RETRY_WINDOW));
         async move { router::route(&calls, &checkpoint, &call, None).await }
     }
 
@@ -526,8 +529,8 @@ async fn stored(checkpoint: &mut Option<Checkpoint>) -> Result<ImportState, Fail
     }
 }
 
-/// The birth time of an item's request id, which is that of the item's segment. If the segment is
-/// forgotten, the time is 0, and the request id is refused as expired.
+/// The birth time of an item's request ID, which is that of the item's segment. If the segment was
+/// dropped, the time is 0, and the request ID is refused as expired.
 fn birth_of(state: &ImportState, index: u64) -> Millis {
     let segment = state
         .segments
@@ -538,7 +541,7 @@ fn birth_of(state: &ImportState, index: u64) -> Millis {
 }
 
 async fn next(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Result<Option<Asked>, Failure> {
-    match tokio::time::timeout(IDLE, asked.message()).await {
+    match tokio::time::timeout(IDLE_TIMEOUT, asked.message()).await {
         Ok(Ok(Some(message))) => match message.payload {
             Some(payload) => Ok(Some(payload)),
             None => Err(invalid("payload", "must be set")),
@@ -552,7 +555,7 @@ async fn next(asked: &mut Streaming<v1::ImportAccountsRequest>) -> Result<Option
             Reason::DeadlineExceeded,
             format!(
                 "no item came for {} s, so the stream was ended; resume the import with the same import_id",
-                IDLE.as_secs()
+                IDLE_TIMEOUT.as_secs()
             ),
         )),
     }

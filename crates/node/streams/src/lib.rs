@@ -1,10 +1,8 @@
-//! Calls that last as long as their callers want: `import`, `export`, `watch`, `state_export` and
-//! `personal_data`.
+//! The streaming calls: `import`, `export`, `watch`, `state_export` and `personal_data`.
 //!
-//! Each is a task that fills an `outbox` as fast as its caller reads. They read within the
-//! budget, which lets requests go first. `watchers` knows who follows the changes.
+//! Each is a task that fills an `outbox` as fast as its caller reads. They read within the budget
+//! for bulk work, which gives requests priority. `watchers` tracks the consumers of change streams.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod changes;
 pub mod export;
@@ -28,14 +26,20 @@ use self::watchers::Watchers;
 
 /// What the streams of a node share.
 pub struct Streams {
+    /// The process that serves the streams.
     pub node: Arc<Node>,
+    /// The replica that the streams read.
     pub shard: Arc<Shard>,
+    /// The state for authorizing and recording calls.
     pub calls: Arc<Calls>,
+    /// The named consumers that have a change stream from this node.
     pub watchers: Watchers,
+    /// The backups to which this node is sending its state.
     pub running_backups: RunningBackups,
 }
 
 impl Streams {
+    /// Creates the state of a node without any stream.
     pub fn new(calls: &Arc<Calls>) -> Self {
         Streams {
             node: calls.node.clone(),

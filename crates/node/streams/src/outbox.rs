@@ -1,9 +1,9 @@
-//! The answers of a stream that its caller has not read yet.
+//! The bounded buffer of responses that a stream's caller has not read yet.
 //!
-//! An outbox holds only a few answers, so a stream is produced as fast as its caller reads. A
-//! caller can also stop reading and keep its connection open, because its HTTP/2 library still
-//! answers pings. So the producer waits for space only for a limited time. The error that then ends
-//! the stream does not wait: if there is no space for it, it replaces the unread answers.
+//! An outbox holds only a few responses, which gives backpressure. A caller can also stop reading
+//! and keep its connection open, because its HTTP/2 library still answers pings. So the producer
+//! waits for space only for a limited time. The error that then ends the stream does not wait: if
+//! there is no space for it, it replaces the unread responses.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -34,8 +34,8 @@ enum Unread<T> {
     Failed(Option<Status>),
 }
 
-/// The caller's end of a stream. It is dropped when the caller leaves. Then the producer must not
-/// wait any longer, because it holds a permit and perhaps an open view.
+/// The caller's end of a stream. It is dropped when the caller disconnects. Then the producer must
+/// not wait any longer, because it holds a permit and perhaps an open view.
 struct Reader<T>(Arc<Mutex<Unread<T>>>);
 
 impl<T> Reader<T> {
@@ -71,11 +71,11 @@ impl<T: Send + 'static> Outbox<T> {
         poll_fn(move |context| {
             let mut unread = reader.unread();
             let answer = ready!(unread.poll(context));
-            let silence = answer.as_ref().and_then(|_| shard.silence());
-            Poll::Ready(match silence {
-                Some(silence) => {
+            let health_failure = answer.as_ref().and_then(|_| shard.health_failure());
+            Poll::Ready(match health_failure {
+                Some(health_failure) => {
                     *unread = Unread::Failed(None);
-                    Some(Err(silence.into()))
+                    Some(Err(health_failure.into()))
                 }
                 None => answer,
             })
@@ -89,7 +89,7 @@ impl<T: Send + 'static> Outbox<T> {
     /// Adds an answer, as soon as there is space.
     ///
     /// # Errors
-    /// If the caller has left, or has read nothing for too long.
+    /// If the caller has disconnected, or has read nothing for too long.
     pub(crate) async fn send(&self, answer: T) -> Result<(), Failure> {
         match tokio::time::timeout(self.patience, self.sender.send(Ok(answer))).await {
             Ok(Ok(())) => Ok(()),
@@ -101,7 +101,7 @@ impl<T: Send + 'static> Outbox<T> {
     /// Runs `work`, which adds the answers, and waits until the caller has read all of them.
     ///
     /// # Errors
-    /// Those of `work`. Also if the caller does not read the last answers, and if the node stops
+    /// The errors of `work`. Also if the caller does not read the last answers, or the node stops
     /// before `work` is done.
     pub(crate) async fn filled(
         &self,
@@ -129,7 +129,7 @@ impl<T: Send + 'static> Outbox<T> {
     pub(crate) async fn read(&self) -> Result<(), Failure> {
         let all = self.sender.reserve_many(self.sender.max_capacity());
         match tokio::time::timeout(self.patience, all).await {
-            // An error means that the caller has left, so there is nothing to wait for.
+            // An error means that the caller has disconnected, so there is nothing to wait for.
             Ok(_) => Ok(()),
             Err(_) => Err(self.unread()),
         }

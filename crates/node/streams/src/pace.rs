@@ -1,10 +1,9 @@
-//! Whether a stream of changes keeps up.
+//! Sets the priority of a change stream, so that it keeps up with new changes.
 //!
 //! Streams are read with the CPU time that requests leave (see [`holdfast_node_base::budget`]). On
-//! a busy machine, this may be too little even for the new changes. So a stream may fall behind
-//! only by a limited number of changes. Then it is read with the priority of requests, until it has
-//! made up for that. Thus a consumer keeps pace with new changes. It catches up on old ones when
-//! there is time, within the budget for bulk work.
+//! a busy machine, this may be too little even for the new changes. So a stream's lag may grow only
+//! by a limited number of changes. Beyond that, it is read with the priority of requests until it
+//! has recovered. An older backlog is worked off within the budget for bulk work.
 
 use holdfast_node_base::budget::Priority;
 
@@ -15,7 +14,7 @@ const FALL_BEHIND_MAX: u64 = 1_000;
 /// The progress of a stream, in changes.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// How far the stream was behind when it was closest to the newest change.
+    /// The smallest lag that the stream has had.
     closest: u64,
 }
 
@@ -37,8 +36,8 @@ impl Pace {
         }
     }
 
-    /// The stream had to wait for its consumer, during which this many changes were applied. So the
-    /// stream is further behind, but not for lack of CPU time.
+    /// Records that this many changes were applied while the stream waited for its consumer. That
+    /// lag is not due to a lack of CPU time, so it does not raise the priority.
     pub(crate) fn waited_for_consumer(&mut self, changes: u64) {
         self.closest = self.closest.saturating_add(changes);
     }
@@ -55,7 +54,7 @@ mod tests {
         assert_eq!(pace.priority(50_000 + FALL_BEHIND_MAX), Priority::Lowest);
         assert_eq!(pace.priority(50_001 + FALL_BEHIND_MAX), Priority::Normal);
         assert_eq!(pace.priority(50_000), Priority::Lowest);
-        // What it has caught up, it does not lose again.
+        // Progress is kept: the smallest lag is the new reference.
         assert_eq!(pace.priority(0), Priority::Low);
         assert_eq!(pace.priority(1 + FALL_BEHIND_MAX), Priority::Normal);
     }

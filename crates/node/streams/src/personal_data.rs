@@ -20,7 +20,7 @@ use holdfast_node_calls::access;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::SHARD;
 use holdfast_node_shard::collections::{self, Use};
-use holdfast_node_shard::reads::ROWS_PER_TURN;
+use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::RowView;
@@ -49,12 +49,12 @@ pub type Answers = Pin<Box<dyn Stream<Item = Result<Answer, Status>> + Send>>;
 /// A message is sent once its items have this many bytes.
 const MESSAGE_BYTES: usize = 1024 * 1024;
 /// How long a caller may take to read one message, and how many may be unread.
-const READER: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const UNREAD_MAX: usize = 2;
 /// How long the view may take to become fresh.
-const BEGIN: Duration = Duration::from_secs(15);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Begins an export. `with_session_values`: sessions are withheld only by their keys.
+/// Begins an export. With `with_session_values`, it has the values of sessions, but not their keys.
 pub async fn start(
     streams: &Arc<Streams>,
     about: AboutAccount,
@@ -63,10 +63,11 @@ pub async fn start(
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
     let shard = &streams.shard;
-    let deadline = call.deadline.at_most(BEGIN);
+    let deadline = call.deadline.at_most(BEGIN_TIMEOUT);
     let fresh = loop {
         let fresh = fresh_rows(shard, &about.realm, &about.freshness, deadline).await?;
-        // A stream cannot begin again, so it assumes an item that expires right after these rows.
+        // A stream cannot be retried, so assume the worst: an item that expires right after this
+        // view.
         if fresh.may_serve(Some(fresh.log_clock()?.plus(1))).await? {
             break fresh;
         }
@@ -98,7 +99,7 @@ pub async fn start(
         .begin(&person)
         .map_err(|error| shard.stop_on_unreadable_row(&error))?;
     first.consistency_token = fresh.token();
-    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
     let answers = outbox.answers(shard.clone());
     let (streams, call) = (streams.clone(), call.clone());
     let work = async move {
@@ -151,8 +152,7 @@ struct Export {
     parts: VecDeque<Part>,
 }
 
-/// Whether a collection may hold what lets a person in. Nothing is known of one that is no longer
-/// declared.
+/// Whether a collection may hold login secrets. An undeclared collection is assumed to.
 fn is_withheld(realm: &Realm, collection: &str) -> bool {
     let rules = realm.config.collections.get(collection);
     rules.is_none_or(Collection::is_secret)
@@ -297,7 +297,7 @@ impl Export {
         Ok(Some(answer))
     }
 
-    /// Adds some changes, and returns the place of the next one.
+    /// Adds a few changes to `answer`, and returns the position of the next one.
     fn changes(
         &self,
         id: &AccountId,
@@ -310,9 +310,9 @@ impl Export {
             ChangeLog::open(self.rows.stored(), SHARD, self.index)?,
         );
         let account = self.rows.standing(id)?.map(|row| row.value);
-        // A change of items may have a hundred long keys.
+        // Only a few per message, because one change of items may have a hundred long keys.
         for _ in 0..16 {
-            let (change, older) = match log.older(realm.number, id, of_items, place, ROWS_PER_TURN)? {
+            let (change, older) = match log.older(realm.number, id, of_items, place, ROWS_PER_YIELD)? {
                 Found::Change(change, older) => (*change, older),
                 Found::NotYet(older) => return Ok(Some(older)),
                 Found::Expired => return Ok(None),
@@ -368,7 +368,7 @@ impl Export {
                 bytes += item.encoded_len();
                 answer.items.push(item);
             }
-            if count >= 4 * ROWS_PER_TURN || bytes >= MESSAGE_BYTES {
+            if count >= 4 * ROWS_PER_YIELD || bytes >= MESSAGE_BYTES {
                 return Ok(Some(position));
             }
         }

@@ -1,4 +1,4 @@
-//! The secrets that exports and streams of changes have on request.
+//! Reads the credentials and consents that exports and change streams include on request.
 
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ impl Secrets {
         secrets.require_role(shard).map(|()| secrets)
     }
 
-    /// A stream asks this before each message, because the caller may lose the role.
+    /// Checks the caller's role. Streams call this before each message, because the role may be
+    /// revoked.
     pub(super) fn require_role(&self, shard: &Shard) -> Result<(), Failure> {
         rules::require(shard, &self.caller, Some(&self.realm.value.id), &[Role::Mover])
     }

@@ -1,10 +1,10 @@
-//! ExportState: everything that this node stores of the shard, as of one log index. Backups are
-//! made of it.
+//! ExportState: a snapshot of everything that this node stores of the shard, as of one log index.
+//! Backups are made from it.
 //!
 //! The node sends chunks as fast as the caller reads them. Until the last chunk, the view keeps
 //! compaction from removing old rows. So the node ends the stream if the caller pauses too long.
 //!
-//! If the caller asks for it, the view is a kept one. A later call can then continue behind the
+//! On request, the engine keeps the view after the call. A later call can then resume after the
 //! last row that the caller has stored. Only the caller knows when it has stored everything, so it
 //! releases the view.
 
@@ -17,7 +17,7 @@ use holdfast_api::methods;
 use holdfast_backup::Patience;
 use holdfast_consensus::StateExport;
 use holdfast_node_base::admission::Permit;
-use holdfast_node_base::budget::{Priority, give_way};
+use holdfast_node_base::budget::{Priority, yield_cpu};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::access;
 use holdfast_node_calls::call::Call;
@@ -44,10 +44,10 @@ pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::ExportStateResponse, Sta
 /// Maximum number of unread chunks.
 const UNREAD_MAX: usize = 2;
 /// How long a caller may take to read one chunk. This is long, because a caller that stores chunks
-/// in a bucket waits for the end of an outage.
-const READER: Duration = Patience::LONGEST.saturating_add(Duration::from_secs(60));
+/// in a bucket may have to wait out an outage of that bucket.
+const READ_TIMEOUT: Duration = Patience::LONGEST.saturating_add(Duration::from_secs(60));
 /// How long the view may take to become fresh.
-const BEGIN: Duration = Duration::from_secs(15);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Begins an export.
 pub async fn start(
@@ -56,7 +56,12 @@ pub async fn start(
     call: &Call,
     permit: Option<Permit>,
 ) -> Result<Answers, Failure> {
-    let fresh = fresh_view(&streams.shard, &request.freshness, call.deadline.at_most(BEGIN)).await?;
+    let fresh = fresh_view(
+        &streams.shard,
+        &request.freshness,
+        call.deadline.at_most(BEGIN_TIMEOUT),
+    )
+    .await?;
     let (export, kept) = match open_kept(&streams.shard, &request).await? {
         Some((export, name)) => (export, Some(name)),
         None => (export_of(&streams.shard, fresh.view)?, None),
@@ -70,7 +75,7 @@ pub async fn start(
         kept_state = header.kept_state,
         "the whole state is being exported"
     );
-    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
@@ -94,8 +99,8 @@ fn view_name(name: Uuid) -> String {
     format!("export-{name}")
 }
 
-/// The export of a kept view, and its name: the rest of an earlier export, or a new one. `None`:
-/// the caller wants none, or the engine keeps none.
+/// The export of a kept view and the view's name: either the rest of an earlier export, or a new
+/// one. `None`: the caller does not want a kept view, or the engine cannot keep one.
 async fn open_kept(shard: &Shard, request: &ExportState) -> Result<Option<(StateExport, Uuid)>, Failure> {
     let views = shard.engine.kept_views();
     if let Some((name, last_row)) = &request.continued
@@ -155,7 +160,7 @@ async fn send_all(
     outbox.send(answer(Payload::Header(header))).await?;
     loop {
         let reading = streams.node.budget.run(Priority::Lowest, export, |export| {
-            export.next_chunk_with(&give_way)
+            export.next_chunk_with(&yield_cpu)
         });
         let (returned, chunk) = reading.await;
         export = returned;
@@ -191,8 +196,8 @@ fn answer(payload: Payload) -> v1::ExportStateResponse {
     }
 }
 
-/// The times of the states that this node is sending to backups. A backup that was continued has
-/// the time of its first attempt.
+/// The timestamps of the snapshots that this node is sending to backups. A resumed backup has the
+/// time of its first attempt.
 #[derive(Debug, Default)]
 pub struct RunningBackups(Mutex<Vec<Weak<Millis>>>);
 
@@ -204,7 +209,7 @@ impl RunningBackups {
         begun
     }
 
-    /// For how long the oldest of them has run.
+    /// How long the oldest running backup has run.
     pub fn longest(&self, now: Millis) -> Duration {
         let mut running = self.0.lock();
         running.retain(|begun| begun.strong_count() > 0);

@@ -8,9 +8,9 @@
 //! 2. Once it has read all changes and if its snapshot is incomplete, it reads the next accounts of
 //!    the same view.
 //!
-//! So nothing is missing between the snapshot and the changes after it, and nothing comes twice. No
-//! view stays open while the caller reads. Every message carries the position as a cursor, with
-//! which any node can continue.
+//! So nothing is missing between the snapshot and the changes after it, and nothing is delivered
+//! twice. No view stays open while the caller reads. Every message carries the position as a
+//! cursor, with which any node can continue.
 //!
 //! A stream begins with a read barrier. This node's view then includes everything that other nodes
 //! have delivered, because they deliver only committed changes. So a consumer never gets an older
@@ -47,8 +47,8 @@ use tokio::time::Instant;
 use tonic::Status;
 use tracing::Instrument;
 
-use self::feed::{Feed, Step};
-use self::opening::{First, Followed, expired};
+use self::feed::{Feed, FeedState};
+use self::opening::{StreamStart, Subscription, expired};
 use super::outbox::Outbox;
 use super::pace::Pace;
 use crate::Streams;
@@ -59,16 +59,16 @@ pub type Answers = Pin<Box<dyn Stream<Item = Result<v1::WatchAccountsResponse, S
 /// Maximum number of unread messages.
 const UNREAD_MAX: usize = 2;
 /// How long a caller may take to read one message.
-const READER: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the first view may take to become fresh.
-const BEGIN: Duration = Duration::from_secs(15);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// An idle stream sends a message this often.
-const IDLE: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Changes that happen within this time are sent together.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// A stream ends if its node has not heard from a quorum for this long. Another node may be up to
 /// date.
-const STALE: Duration = Duration::from_secs(30);
+const STALENESS_MAX: Duration = Duration::from_secs(30);
 
 /// Begins a stream.
 pub async fn start(
@@ -80,28 +80,28 @@ pub async fn start(
     let fresh = fresh_view(
         &streams.shard,
         &Freshness::default(),
-        call.deadline.at_most(BEGIN),
+        call.deadline.at_most(BEGIN_TIMEOUT),
     )
     .await?;
-    let (first, followed) = Followed::open(&streams.shard, &fresh, watch, call)?;
+    let (first, subscription) = Subscription::open(&streams.shard, &fresh, watch, call)?;
     drop(fresh);
-    let outbox = Outbox::new(UNREAD_MAX, READER);
+    let outbox = Outbox::new(UNREAD_MAX, READ_TIMEOUT);
     let answers = outbox.answers(streams.shard.clone());
     let work = {
         let (streams, call) = (streams.clone(), call.clone());
         async move {
             let feeding = async {
                 let position = match first {
-                    First::Changes(feed) => {
-                        send_all(&streams, *feed, &followed.consumer, call.deadline, &outbox).await?
+                    StreamStart::Changes(feed) => {
+                        send_all(&streams, *feed, &subscription.consumer, call.deadline, &outbox).await?
                     }
-                    First::Ending(position) => position,
+                    StreamStart::Ending(position) => position,
                 };
-                Box::pin(ending::send(&streams, &followed, position, &call, &outbox)).await
+                Box::pin(ending::send(&streams, &subscription, position, &call, &outbox)).await
             };
             let allowed = || {
                 access::check_identity(&streams.shard, &call)?;
-                followed.realm(&streams.shard, &call).map(drop)
+                subscription.realm(&streams.shard, &call).map(drop)
             };
             let feeding = access::until_refused(allowed, feeding);
             let ended = outbox.filled(&streams.shard, feeding).await;
@@ -127,7 +127,8 @@ async fn send_all(
     let mut pace = Pace::new();
     // The first message is sent at once.
     let mut due = Instant::now();
-    // The caller learns at once that it has caught up, even if the last changes were not for it.
+    // Tell the caller as soon as it has caught up, even if its filter matched none of the last
+    // changes.
     let mut was_behind = true;
     loop {
         let index = feed.position.index;
@@ -138,14 +139,14 @@ async fn send_all(
         let has_all = caught_up && (std::mem::take(&mut was_behind) || !feed.changes.is_empty());
         if has_all || feed.is_full() || due <= Instant::now() {
             let applied = streams.shard.group.applied_index();
-            // A damaged node must not move the cursor past entries that only it has skipped.
+            // A diverged node must not move the cursor past entries that only it has skipped.
             holdfast_node_shard::reads::confirmed(&streams.shard, deadline).await?;
             feed.secrets
                 .iter()
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             outbox.send(feed.message(&streams.shard)).await?;
             pace.waited_for_consumer(streams.shard.group.changes_after(applied));
-            due = Instant::now() + IDLE;
+            due = Instant::now() + HEARTBEAT_INTERVAL;
         }
         if let Some(watcher) = &watcher
             && feed.changes.is_empty()
@@ -167,8 +168,7 @@ async fn send_all(
     }
 }
 
-/// Reads a little more. Returns the feed, and whether it has everything that there is now.
-/// `None`: the realm is purged.
+/// Reads one step. Returns the feed, and whether it has caught up. `None`: the realm is purged.
 async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Option<(Feed, bool)>, Failure> {
     let unreadable = |error: EngineError| streams.shard.stop_on_unreadable_row(&error);
     let (view, applied) = streams.shard.group.view_at().map_err(unreadable)?;
@@ -190,9 +190,9 @@ async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Opt
     };
     let (feed, step) = streams.node.budget.run(priority, feed, step).await;
     match step.map_err(unreadable)? {
-        Step::Behind => Ok(Some((feed, false))),
-        Step::CaughtUp => Ok(Some((feed, true))),
-        Step::Expired => {
+        FeedState::Behind => Ok(Some((feed, false))),
+        FeedState::CaughtUp => Ok(Some((feed, true))),
+        FeedState::Expired => {
             let log = ChangeLog::open(&*view, SHARD, applied).map_err(unreadable)?;
             Err(expired(&streams.shard, &log))
         }
@@ -202,14 +202,14 @@ async fn read_more(streams: &Streams, feed: Feed, pace: &mut Pace) -> Result<Opt
 /// Waits until this node has applied the entry at `index`, or until `due`.
 async fn wait_for_more(shard: &Shard, index: u64, due: Instant) -> Result<(), Failure> {
     if shard.group.wait_applied(index, due).await.is_ok() {
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(BATCH_WINDOW).await;
         return Ok(());
     }
     require_contact(shard)
 }
 
 fn require_contact(shard: &Shard) -> Result<(), Failure> {
-    if shard.group.staleness().is_none_or(|age| age > STALE) {
+    if shard.group.staleness().is_none_or(|age| age > STALENESS_MAX) {
         let why = "this node has lost contact with the others; continue on another node";
         return Err(Failure::new(Reason::TooStale, why));
     }

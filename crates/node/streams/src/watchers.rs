@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 /// Maximum number of names in the metrics. A series stays until the process ends, and callers
 /// choose the names.
 const NAMES_MAX: usize = 100;
-/// The name in the metrics of all further consumers.
+/// The label for all consumers beyond that limit.
 const OTHERS: &str = "others";
 
 /// All streams with a named consumer.

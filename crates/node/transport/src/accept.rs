@@ -1,10 +1,10 @@
-//! How connections are accepted, how many a port may have, and when a silent one is closed.
+//! Accepts connections, limits their number per port, and closes idle ones.
 //!
-//! Each open connection takes a file descriptor, even if it is useless. So a port has a maximum
-//! number of connections. One more is closed immediately, and its client goes to another node. A
-//! connection that sends nothing at first is closed soon. One that falls silent later is dead:
-//! HTTP/2 pings are sent often enough to hear from a living client, even if it has no requests.
-//! HTTP/1.1 has no pings, so its clients may be silent while they wait for an answer.
+//! Each open connection takes a file descriptor, so a port has a connection limit. Connections
+//! beyond it are closed immediately, and their clients go to another node. A connection that sends
+//! nothing at first is closed soon. One that falls silent later is dead: HTTP/2 pings are sent
+//! often enough to hear from a live client, even if it has no requests. HTTP/1.1 has no pings, so
+//! its clients may be silent while they wait for a response.
 //!
 //! When the process has no file descriptors left, accepting pauses and then continues. Meanwhile,
 //! connected clients are served, and some of them will leave.
@@ -31,17 +31,17 @@ use super::buffers::{Buffers, Pool};
 /// The pause after an accept that failed.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How much the kernel keeps of what a client does not read yet. By default it keeps megabytes for
-/// each connection, which no pool counts, but a container does.
+/// The limit of unsent data in the kernel (`TCP_NOTSENT_LOWAT`). By default the kernel buffers
+/// megabytes per connection, which count against a container's memory but not against any pool.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
-/// How long a connection may be silent.
+/// The idle timeouts of a connection.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Patience {
-    /// How long it may be silent before its first byte.
+pub(super) struct IdleTimeouts {
+    /// The timeout for the first byte.
     pub(super) first: Duration,
-    /// How long it may be silent later.
+    /// The timeout between later reads.
     pub(super) silence: Duration,
 }
 
@@ -49,8 +49,8 @@ pub(super) struct Patience {
 pub(super) struct Connections {
     socket: TcpListener,
     port: &'static str,
-    places: Arc<Semaphore>,
-    patience: Patience,
+    slots: Arc<Semaphore>,
+    patience: IdleTimeouts,
     pool: Arc<Pool>,
     /// Whether the last accept failed. Only the first of several failures in a row is logged.
     failing: bool,
@@ -61,13 +61,13 @@ impl Connections {
         socket: TcpListener,
         port: &'static str,
         connections_max: usize,
-        patience: Patience,
+        patience: IdleTimeouts,
         pool: Arc<Pool>,
     ) -> Self {
         Connections {
             socket,
             port,
-            places: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
+            slots: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
             patience,
             pool,
             failing: false,
@@ -85,7 +85,7 @@ impl Connections {
                 }
             };
             self.failing = false;
-            let Ok(place) = self.places.clone().try_acquire_owned() else {
+            let Ok(slot) = self.slots.clone().try_acquire_owned() else {
                 metrics::counter!(CONNECTIONS_REFUSED_TOTAL, "port" => self.port).increment(1);
                 continue;
             };
@@ -93,13 +93,13 @@ impl Connections {
             let _ = stream.set_nodelay(true);
             #[cfg(target_os = "linux")]
             let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
-            return (Connection::new(stream, place, self), from);
+            return (Connection::new(stream, slot, self), from);
         }
     }
 
     async fn failed(&mut self, error: &io::Error) {
         metrics::counter!(ACCEPT_ERRORS_TOTAL, "port" => self.port).increment(1);
-        // The client left before it was served.
+        // The client disconnected before it was accepted.
         if matches!(
             error.kind(),
             io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
@@ -118,23 +118,23 @@ impl Connections {
     }
 }
 
-/// A connection that counts towards the maximum of its port. It is closed if it is silent for too
-/// long, or if its port needs the memory that it holds.
+/// A connection that counts towards its port's limit. It is closed if it is idle for too long, or
+/// if its port needs the memory that it holds.
 pub(super) struct Connection {
     stream: Gathered<TcpStream>,
     pub(super) port: &'static str,
     silence: Duration,
-    /// The time at which it is closed if nothing arrives until then. The timer may be set to an
-    /// earlier time. When it fires, it is set again.
+    /// When the connection is closed unless data arrives. The timer may be set earlier, and is
+    /// reset when it fires.
     pub(super) due: Instant,
     timer: Pin<Box<Sleep>>,
     pub(super) calls: Calls,
     pub(super) buffers: Arc<Buffers>,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Connection {
-    fn new(stream: TcpStream, place: OwnedSemaphorePermit, of: &Connections) -> Self {
+    fn new(stream: TcpStream, slot: OwnedSemaphorePermit, of: &Connections) -> Self {
         let due = Instant::now() + of.patience.first;
         Connection {
             stream: Gathered::new(stream),
@@ -144,11 +144,11 @@ impl Connection {
             timer: Box::pin(tokio::time::sleep_until(due)),
             calls: Calls::default(),
             buffers: of.pool.connect(),
-            _place: place,
+            _slot: slot,
         }
     }
 
-    /// The socket, to look at what arrives without reading it.
+    /// The socket, for peeking at incoming data.
     pub(super) fn socket(&self) -> &TcpStream {
         self.stream.get_ref()
     }
@@ -192,7 +192,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         if written.is_pending() {
-            // HTTP does not read while it cannot write.
+            // Checked here too, because HTTP does not read while it cannot write.
             self.buffers.check_open(context.waker())?;
         }
         written
@@ -211,7 +211,7 @@ impl AsyncWrite for Connection {
     }
 }
 
-/// The number of calls on a connection that wait for their answers.
+/// The number of calls on a connection that are waiting for their responses.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Calls(Arc<AtomicUsize>);
 
@@ -227,7 +227,7 @@ impl Calls {
     }
 }
 
-/// A call that waits for its answer.
+/// A drop guard for a call that is waiting for its response.
 pub(super) struct Waiting(Calls);
 
 impl Drop for Waiting {
@@ -242,12 +242,12 @@ mod tests {
 
     use super::*;
 
-    const SHORT: Patience = Patience {
+    const SHORT: IdleTimeouts = IdleTimeouts {
         first: Duration::from_millis(50),
         silence: Duration::from_millis(200),
     };
 
-    async fn port(connections_max: usize, patience: Patience) -> (Connections, SocketAddr) {
+    async fn port(connections_max: usize, patience: IdleTimeouts) -> (Connections, SocketAddr) {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         (
@@ -298,7 +298,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_port_closes_new_connections_until_another_ends() {
-        let long = Patience {
+        let long = IdleTimeouts {
             first: Duration::from_secs(60),
             silence: Duration::from_secs(60),
         };

@@ -1,12 +1,12 @@
-//! The memory of requests that are arriving, and of answers that their callers have not read.
+//! Limits the memory of requests that are still arriving, and of responses that are not yet read.
 //!
-//! A caller decides how long these bytes stay, so each port counts them in a [`Pool`]. A request
-//! counts until its method has it ([`arriving`]). An answer counts until HTTP has passed it to the
-//! connection ([`leaving`]). This layer lies around all others, so it sees the bytes as they
-//! travel, whatever the method and the protocol. While the pool has room, a caller may be as slow
-//! as it likes. [`pool`] says who gives way when it has none.
+//! Callers decide how long these bytes stay in memory, so each port accounts for them in a
+//! [`Pool`]. A request is charged until its handler has it ([`arriving`]). A response is charged
+//! until HTTP has passed it to the connection ([`leaving`]). This is the outermost layer, so it
+//! sees the bytes on the wire, whatever the method and the protocol. While the pool has room, a
+//! caller may be as slow as it likes. [`pool`] decides what is evicted when it is full.
 //!
-//! The ports share no pool, so clients cannot take the memory of operators or of Raft.
+//! Each port has its own pool, so clients cannot take the memory of operators or of Raft.
 
 mod arriving;
 mod heads;
@@ -35,14 +35,14 @@ pub(super) use self::pool::{Buffers, Pool};
 use super::connect_protocol::is_served_as_grpc;
 use super::ready_connection::Client;
 
-/// How a call is made, and so how it is told of an error.
+/// The protocol of a call, which decides how errors are reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
     Grpc,
     Http,
 }
 
-/// Puts [`Counting`] around all services of a port.
+/// Wraps all services of a port in [`Counting`].
 #[derive(Debug, Clone, Copy)]
 pub struct CountingLayer {
     /// The largest message of a client, bytes. `None` on the peer port, which serves only gRPC.
@@ -60,7 +60,7 @@ impl<S> Layer<S> for CountingLayer {
     }
 }
 
-/// Services whose requests and answers count in the pool of their port.
+/// A service whose requests and responses are charged to the pool of its port.
 #[derive(Debug, Clone)]
 pub struct Counting<S> {
     inner: S,
@@ -102,8 +102,8 @@ fn buffers_of(extensions: &Extensions) -> &Arc<Buffers> {
     &client.expect("each request comes over a connection").buffers
 }
 
-/// The answers that a stream makes without waiting for its caller. They count from then on, and are
-/// dropped with the stream if it is cut off.
+/// The responses that a stream produces ahead of its caller. They are charged to the pool when they
+/// are produced, and are dropped with the stream if it is evicted.
 #[derive(Clone)]
 pub struct Backlog(Arc<Holder>);
 
@@ -113,8 +113,8 @@ impl Backlog {
         Backlog(Holder::new(buffers_of(extensions)))
     }
 
-    /// Counts an answer until the result is dropped. `None`: there is no room. A small answer may
-    /// use the reserve, however large the others in the stream are.
+    /// Charges a response until the result is dropped. `None`: the pool is full. A small response
+    /// may use the pool's reserve, however large the others in the stream are.
     pub fn room_for(&self, bytes: usize, is_small: bool) -> Option<Charge> {
         let size = if is_small { Size::Small } else { Size::Large };
         let mut charge = Charge::new(&self.0);

@@ -11,17 +11,17 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
-/// No alarm comes before the last quarter of a certificate's life. cert-manager and SPIRE renew
-/// earlier.
+/// An expiry alarm is raised only in the last quarter of a certificate's validity. cert-manager and
+/// SPIRE renew earlier.
 pub(super) const LAST_PART: u32 = 4;
-/// Nor does one for a node's certificate come more than 30 days before its end.
+/// The alarm for a node's certificate is raised at most 30 days before its expiry.
 const WARNING_S_MAX: i64 = 30 * 86_400;
 
 /// The certificates of a file, and a description of the file for messages.
 pub(super) struct Certificates {
-    /// As in `tls.cert (/etc/holdfast/node.pem)`.
+    /// The description, such as `tls.cert (/etc/holdfast/node.pem)`.
     pub(super) what: String,
-    /// At least one.
+    /// The certificates in file order. There is at least one.
     pub(super) chain: Vec<CertificateDer<'static>>,
 }
 
@@ -77,7 +77,7 @@ impl Certificates {
         }
     }
 
-    /// A message for each certificate that is not valid at this moment.
+    /// A message for each certificate that is not valid at `now`.
     fn out_of_date(&self, now: UnixTime) -> Vec<String> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let mut found = Vec::new();
@@ -105,7 +105,7 @@ impl Certificates {
         found
     }
 
-    /// When the first of these certificates expires. `setting` names the file.
+    /// The earliest expiry of these certificates. `setting` names the file.
     pub(super) fn expiry(&self, setting: &'static str) -> Option<Expiry> {
         let expiry = |certificate: &CertificateDer<'_>| {
             let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
@@ -150,9 +150,9 @@ impl Certificates {
         hosts.filter(|host| !covers(host)).collect()
     }
 
-    /// A message for each host that clients connect to and that is not in the first certificate. It
-    /// is no mistake if they expect another name.
-    pub(super) fn unnamed(&self, needs: &Needs) -> Vec<String> {
+    /// A warning for each advertised host that the first certificate does not name. This is not an
+    /// error if clients expect another name.
+    pub(super) fn unnamed(&self, needs: &Requirements) -> Vec<String> {
         let message = |host: &str| {
             format!(
                 "{} has no name for {host}, where clients are told to connect; they will reject it unless they expect \
@@ -164,8 +164,8 @@ impl Certificates {
     }
 }
 
-/// What a node's certificate is needed for.
-pub(super) struct Needs {
+/// What others require of a node's certificate.
+pub(super) struct Requirements {
     /// Whether there are other nodes, or may be.
     pub(super) peers: bool,
     /// The name that each node's certificate has.
@@ -178,7 +178,7 @@ pub(super) struct Needs {
 pub(super) fn objections(
     own: &Certificates,
     authority: Option<&Certificates>,
-    needs: &Needs,
+    needs: &Requirements,
     now: UnixTime,
 ) -> Vec<String> {
     let mut found = own.out_of_date(now);
@@ -307,12 +307,12 @@ mod tests {
         let own = Certificates::read("tls.cert".into(), &certificate.pem()).unwrap();
         own.key("tls.key", &key.serialize_pem()).unwrap();
         let authority = Certificates::read("tls.ca".into(), &authority.pem()).unwrap();
-        let needs = Needs {
+        let needs = Requirements {
             peers,
             peer_name: PEER.into(),
             hosts: vec!["hf1.internal".into()],
         };
-        // 2026.
+        // A time in 2026.
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_780_000_000));
         objections(&own, Some(&authority), &needs, now)
     }
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(expiry.at_s, date_time_ymd(2028, 1, 1).unix_timestamp());
         assert_eq!(expiry.what, "tls.cert: the certificate of CN=hf1");
 
-        let needs = Needs {
+        let needs = Requirements {
             peers: true,
             peer_name: PEER.into(),
             hosts: vec!["hf1.internal".into(), "10.0.0.11".into()],
@@ -400,7 +400,7 @@ mod tests {
         let key = KeyPair::generate().unwrap();
         let node = named(vec![dns(PEER)], "").signed_by(&key, &between).unwrap();
         let root = Certificates::read("tls.ca".into(), &root.pem()).unwrap();
-        let needs = Needs {
+        let needs = Requirements {
             peers: true,
             peer_name: PEER.into(),
             hosts: Vec::new(),

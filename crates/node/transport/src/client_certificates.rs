@@ -1,5 +1,4 @@
-//! What this node has noticed about the certificates of its clients: which expire soon, and which
-//! it has refused lately.
+//! Tracks client certificates: which expire soon, and which were refused recently.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,14 +8,14 @@ use holdfast_types::{Millis, SerialNumber};
 use holdfast_wire::convert::time;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::Presented;
+use super::PeerCertificate;
 use super::certificates::LAST_PART;
 
 const DAY_MS: u64 = 86_400_000;
 /// A certificate is forgotten this long after its last call.
 const UNUSED_MS: u64 = DAY_MS;
-/// The same once its client has shown a newer one. Other processes of that client may still use the
-/// old one.
+/// How long it is remembered once its client has presented a newer one. Other processes of that
+/// client may still use the old one.
 const RENEWED_MS: u64 = 60_000;
 /// Maximum number of certificates, and of causes, that are remembered.
 const REMEMBERED_MAX: usize = 1_000;
@@ -26,7 +25,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The certificates that expire soon and are in use.
 pub(super) struct Expiring {
     warning_ms: u64,
-    /// Whether there are any. Most calls need no lock because of it.
+    /// Whether `used` has entries. This lets most calls skip the lock.
     any: AtomicBool,
     used: Mutex<BTreeMap<SerialNumber, Used>>,
 }
@@ -47,12 +46,12 @@ impl Expiring {
         }
     }
 
-    /// Notes a call with a valid certificate.
-    pub(super) fn note(&self, name: &str, certificate: &Presented, now: Millis) {
+    /// Records a call with a valid certificate.
+    pub(super) fn note(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
         let valid_until = certificate.valid_until;
         let life_ms = valid_until.0.saturating_sub(certificate.valid_from.0);
         let is_soon = valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(LAST_PART)));
-        // The node that has forwarded a call knows its dates, and notes it.
+        // A forwarded call has no dates. The forwarding node tracks its certificate.
         let is_forwarded = valid_until == Millis(u64::MAX);
         if is_forwarded || !(is_soon || self.any.load(Ordering::Relaxed)) {
             return;
@@ -75,7 +74,7 @@ impl Expiring {
         }
     }
 
-    /// A message for each certificate, the one that expires first at the beginning.
+    /// A warning for each certificate, earliest expiry first.
     pub(super) fn warnings(&self, now: Millis, is_revoked: impl Fn(&SerialNumber) -> bool) -> Vec<String> {
         let mut used = self.lock();
         used.retain(|serial, used| {
@@ -102,11 +101,12 @@ impl Expiring {
     }
 }
 
-/// The causes of refusals that were logged lately. A refused client tries again and again.
+/// Rate-limits the log lines about refusals by their cause, because a refused client keeps
+/// retrying.
 #[derive(Default)]
-pub(super) struct Logged(Mutex<BTreeMap<String, Instant>>);
+pub(super) struct LogLimiter(Mutex<BTreeMap<String, Instant>>);
 
-impl Logged {
+impl LogLimiter {
     /// Whether this cause should be logged now.
     pub(super) fn is_new(&self, why: &str, now: Instant) -> bool {
         let mut logged = self.0.lock();
@@ -126,8 +126,8 @@ mod tests {
     /// The certificates are a year old by then.
     const NOW: u64 = 365 * DAY_MS;
 
-    fn until_day(day: u8) -> Presented {
-        Presented {
+    fn until_day(day: u8) -> PeerCertificate {
+        PeerCertificate {
             serial: SerialNumber::from_bytes(&[day]),
             valid_from: Millis(0),
             valid_until: Millis(NOW + u64::from(day) * DAY_MS),
@@ -139,7 +139,7 @@ mod tests {
         let expiring = Expiring::new(30);
         let warnings = |now| expiring.warnings(Millis(NOW + now), |_| false);
         expiring.note("shop", &until_day(30), Millis(NOW));
-        let short_lived = Presented {
+        let short_lived = PeerCertificate {
             valid_from: Millis(NOW),
             ..until_day(1)
         };
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_cause_is_logged_once_a_minute() {
-        let (logged, now) = (Logged::default(), Instant::now());
+        let (logged, now) = (LogLimiter::default(), Instant::now());
         assert!(logged.is_new("expired", now) && logged.is_new("revoked", now));
         assert!(!logged.is_new("expired", now + LOG_INTERVAL / 2));
         assert!(logged.is_new("expired", now + LOG_INTERVAL));

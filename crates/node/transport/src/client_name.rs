@@ -1,8 +1,8 @@
-//! The name of a client, as its certificate gives it.
+//! Derives a client's name from its certificate.
 //!
-//! The name must not change while the client stays the same, because request ids are scoped by it.
-//! So it does not depend on the order of the names in a certificate, which an authority may change
-//! at a renewal. Nor does it depend on anything else that the client sends.
+//! The name must not change while the client stays the same, because request IDs are scoped by it.
+//! So it does not depend on the order of the names in a certificate, which a CA may change at a
+//! renewal. Nor does it depend on anything else that the client sends.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 const NAMELESS: &str = "must have a DNS name, a URI, an email or IP address, or a common name";
 const AMBIGUOUS: &str = "has a common name that other holders may share; give it a name of its own, or set \
                          tls.client_name = \"upn\" for certificates from Active Directory";
-/// The type of a user principal name in Active Directory.
+/// The OID of a user principal name in Active Directory.
 const UPN: &str = "1.3.6.1.4.1.311.20.2.3";
 
 /// The name of the holder of this certificate: the alphabetically first of its DNS names. If it has
@@ -23,7 +23,7 @@ const UPN: &str = "1.3.6.1.4.1.311.20.2.3";
 /// may put another kind before these. An error says why there is no usable name.
 ///
 /// Many certificates have `peer_name` or a name of the loopback interface. So those count only if
-/// nothing else tells the holder apart.
+/// nothing else identifies the holder.
 pub(super) fn client_name(
     certificate: &CertificateDer<'_>,
     peer_name: &str,
@@ -32,7 +32,7 @@ pub(super) fn client_name(
     // The handshake has checked signature and validity.
     let names = EndEntityCert::try_from(certificate).map_err(|_| NAMELESS)?;
     let dns = || names.valid_dns_names().map(str::to_ascii_lowercase);
-    // Nodes may share a name, which their rules may use.
+    // Nodes may share the peer name, and access rules may refer to them by it.
     let is_node = dns().any(|name| name == peer_name);
     let host = || {
         let own = dns().filter(|name| name != peer_name && (is_node || !is_local(name)));
@@ -47,7 +47,7 @@ pub(super) fn client_name(
             principal(&parsed).or_else(host).or_else(uri)
         }
     };
-    usual.map_or_else(|| rarely(certificate, dns().min()), Ok)
+    usual.map_or_else(|| fallback_name(certificate, dns().min()), Ok)
 }
 
 /// Whether every machine has this name or address.
@@ -65,7 +65,7 @@ fn other_names<'c>(certificate: &'c X509Certificate<'_>) -> impl Iterator<Item =
 }
 
 /// The user principal name. Its prefix, like `CN=`, keeps it apart from other kinds of names,
-/// because an authority that has checked one kind may not have checked the other.
+/// because a CA that has checked one kind may not have checked the other.
 fn principal(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = other_names(certificate).filter_map(|name| match name {
         GeneralName::OtherName(kind, tagged) if kind.to_id_string() == UPN => {
@@ -77,9 +77,9 @@ fn principal(certificate: &X509Certificate<'_>) -> Option<String> {
     names.min()
 }
 
-/// The email address, IP address or common name in a certificate. Few clients are known by these.
-/// `local` is its DNS name of the loopback interface.
-fn rarely(certificate: &CertificateDer<'_>, local: Option<String>) -> Result<String, &'static str> {
+/// The fallback name: the certificate's email address, IP address or common name. `local` is its
+/// loopback DNS name, if any.
+fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Result<String, &'static str> {
     let (_, certificate) = X509Certificate::from_der(certificate).map_err(|_| NAMELESS)?;
     let emails = other_names(&certificate).filter_map(|name| match name {
         GeneralName::RFC822Name(email) => Some((*email).to_owned()),

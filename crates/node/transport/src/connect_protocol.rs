@@ -1,5 +1,4 @@
-//! Unary calls without gRPC, as the Connect protocol specifies them: `POST` with JSON or protobuf,
-//! over HTTP/1.1 or HTTP/2.
+//! The Connect protocol: unary calls as `POST` with JSON or protobuf, over HTTP/1.1 or HTTP/2.
 //!
 //! Each becomes a gRPC call to the services of this port, and its answer is converted back. So
 //! deadlines, certificates, limits, metrics and errors are the same, and a new RPC needs no entry
@@ -36,15 +35,15 @@ const TIMEOUT: &str = "connect-timeout-ms";
 /// The header with the version of the protocol. It may be missing.
 const VERSION: &str = "connect-protocol-version";
 /// How long a request may take to arrive, if its caller allows more.
-const ARRIVAL: Duration = Duration::from_secs(60);
-/// How long a request that is refused unread may pause.
-const IGNORED: Duration = Duration::from_secs(5);
-/// The flag and the length before each message of gRPC, bytes.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The idle timeout while the body of a refused request is drained.
+const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size of gRPC's message prefix (flag and length), in bytes.
 pub(super) const PREFIX: usize = 5;
 
 type Answered = Result<Response<Body>, Infallible>;
 
-/// Puts [`Connect`] around all services of a port.
+/// Wraps all services of a port in [`Connect`].
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectLayer {
     /// The largest message, bytes. `None`: only gRPC is served.
@@ -62,7 +61,7 @@ impl<S> Layer<S> for ConnectLayer {
     }
 }
 
-/// Services that can also be called without gRPC.
+/// A gRPC service that also accepts the Connect protocol.
 #[derive(Debug, Clone)]
 pub struct Connect<S> {
     inner: S,
@@ -95,7 +94,7 @@ where
                 // and the next one the clone.
                 let next = self.inner.clone();
                 let services = std::mem::replace(&mut self.inner, next);
-                answered(services, request, bytes_max).map(Ok).boxed()
+                serve_call(services, request, bytes_max).map(Ok).boxed()
             }
             _ => self.inner.call(request),
         }
@@ -113,7 +112,7 @@ fn is_grpc(headers: &HeaderMap) -> bool {
     content.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
-async fn answered<S>(mut services: S, request: Request<Body>, bytes_max: usize) -> Response<Body>
+async fn serve_call<S>(mut services: S, request: Request<Body>, bytes_max: usize) -> Response<Body>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {
@@ -122,13 +121,15 @@ where
         Ok(call) => call,
         Err(refusal) => {
             if !head.headers.contains_key(header::EXPECT) {
-                ignore(body, head.version).await;
+                drain(body, head.version).await;
             }
             return refusal.into_response();
         }
     };
     let began = Instant::now();
-    let patience = call.limit.map_or(ARRIVAL, |limit| limit.min(ARRIVAL));
+    let patience = call
+        .limit
+        .map_or(ARRIVAL_TIMEOUT, |limit| limit.min(ARRIVAL_TIMEOUT));
     let message = match timeout(patience, read(&mut body, bytes_max)).await {
         Ok(body) => body.and_then(|body| call.to_message(body)),
         Err(_) => Err(incomplete()),
@@ -137,12 +138,12 @@ where
         Ok(message) => message,
         Err(problem) => {
             if problem.reason == Reason::Overloaded {
-                ignore(body, head.version).await;
+                drain(body, head.version).await;
             }
             return Refusal::from(problem).into_response();
         }
     };
-    // The request counts as arriving until its body is dropped.
+    // The request is charged to the pool until its body is dropped.
     drop(body);
     let _waiting = head.extensions.get::<Client>().map(|client| client.calls.wait());
     call.to_grpc(&mut head, began.elapsed());
@@ -152,12 +153,12 @@ where
     call.response(response).await
 }
 
-/// Reads the rest of a refused request. Many HTTP/1.1 clients read no answer before they have sent
-/// everything, so a slow one gets as long as an accepted request.
-async fn ignore(mut body: Body, version: Version) {
+/// Drains the body of a refused request. Many HTTP/1.1 clients read no response before they have
+/// sent everything, so a slow one gets as much time as an accepted request.
+async fn drain(mut body: Body, version: Version) {
     if version < Version::HTTP_2 {
-        let rest = async { while let Ok(Some(Ok(_))) = timeout(IGNORED, body.frame()).await {} };
-        drop(timeout(ARRIVAL, rest).await);
+        let rest = async { while let Ok(Some(Ok(_))) = timeout(DRAIN_IDLE_TIMEOUT, body.frame()).await {} };
+        drop(timeout(ARRIVAL_TIMEOUT, rest).await);
     }
 }
 
@@ -183,13 +184,13 @@ async fn read(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> {
 }
 
 /// The problem of a request that has not arrived completely, because its caller was too slow or has
-/// gone. This call did nothing, but an earlier one with the same request id may have.
+/// disconnected. This call did nothing, but an earlier one with the same request ID may have.
 fn incomplete() -> Problem {
     let why = "the request did not arrive completely; send it again";
     Problem::new(Reason::DeadlineExceeded, why).of_request_id()
 }
 
-/// The form of the messages of a call.
+/// The encoding of a call's messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Codec {
     Json,
@@ -220,16 +221,16 @@ impl Codec {
     }
 }
 
-/// A unary call without gRPC.
+/// A unary call in the Connect protocol.
 struct Call {
     method: json::Method,
     codec: Codec,
-    /// The time that its caller waits.
+    /// The caller's timeout.
     limit: Option<Duration>,
 }
 
 impl Call {
-    /// Reads the head of a request.
+    /// Parses the request line and the headers.
     fn of(head: &Parts) -> Result<Self, Refusal> {
         let headers = &head.headers;
         if is_grpc(headers) {
@@ -281,7 +282,7 @@ impl Call {
         })
     }
 
-    /// The message in a request's body, as gRPC sends it.
+    /// Converts a request body into a framed gRPC message.
     fn to_message(&self, body: Bytes) -> Result<Bytes, Problem> {
         let message: Bytes = match self.codec {
             Codec::Json => self.method.request_from_json(&body)?.into(),
@@ -295,8 +296,7 @@ impl Call {
         Ok(framed.freeze())
     }
 
-    /// Makes the head that of a gRPC request. `elapsed`: the part of the time limit that has
-    /// passed.
+    /// Rewrites the headers into those of a gRPC request. `elapsed` is subtracted from the timeout.
     fn to_grpc(&self, head: &mut Parts, elapsed: Duration) {
         head.version = Version::HTTP_2;
         for name in [
@@ -319,7 +319,7 @@ impl Call {
         }
     }
 
-    /// Converts the answer of gRPC.
+    /// Converts a gRPC response into a Connect response.
     async fn response(&self, response: Response<Body>) -> Response<Body> {
         let (head, body) = response.into_parts();
         let (trailers, message) = match body.collect().await {
@@ -355,7 +355,7 @@ fn invalid(field: &str, otherwise: &str) -> Problem {
     Problem::invalid(vec![FieldViolation::new(field, otherwise)])
 }
 
-/// Reads the time limit of a request.
+/// Parses the timeout header of a request.
 fn limit(headers: &HeaderMap) -> Result<Option<Duration>, Problem> {
     let Some(value) = headers.get(TIMEOUT) else {
         return Ok(None);
@@ -379,7 +379,7 @@ fn grpc_timeout(limit: Duration) -> HeaderValue {
     HeaderValue::try_from(text).expect("digits and a letter are a valid header")
 }
 
-/// Why a request is not carried out, and the HTTP status that says so.
+/// Why a request is refused, and its HTTP status.
 struct Refusal {
     status: StatusCode,
     problem: Problem,
@@ -459,7 +459,7 @@ mod tests {
                 Ok::<_, Status>(http_body::Frame::data(Bytes::from_static(b" ")))
             });
             let began = Instant::now();
-            ignore(
+            drain(
                 Body::new(http_body_util::StreamBody::new(frames)),
                 Version::HTTP_11,
             )

@@ -1,7 +1,7 @@
-//! The console: a page that shows the cluster, for people. It only reads. Its files are part of the
-//! program, and load nothing from elsewhere, so it works without the internet.
+//! The console: a read-only web page that shows the cluster. Its files are embedded in the program
+//! and load nothing from elsewhere, so it works without the internet.
 //!
-//! The page has no data of accounts, like the metrics beside it.
+//! Like the metrics on the same port, the page has no account data.
 
 use axum::Router;
 use axum::http::{HeaderName, StatusCode, header};
@@ -39,7 +39,7 @@ const FILES: [(&str, &str, &str); 5] = [
     ),
 ];
 
-/// The browser runs only the scripts of this node, and shows the page in no frame of another site.
+/// The content security policy: only this node's scripts run, and no other site may frame the page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 

@@ -1,5 +1,5 @@
-//! What happens to a connection between its acceptance and its first request: the TLS handshake,
-//! and the wait for the first byte.
+//! Takes a connection from accept to its first request: the TLS handshake, and the wait for the
+//! first byte.
 //!
 //! tonic could do the handshake, but only for HTTP/2, which many HTTP clients do not speak, and
 //! only with the certificates that the node had when it started. Here, each handshake uses the
@@ -32,16 +32,16 @@ use super::verifiers::presented;
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: [u8; 1] = [0x16];
-/// How an HTTP/2 client without TLS begins.
+/// The first bytes of a plaintext HTTP/2 client.
 const HTTP2: &[u8] = b"PRI * HTTP/2";
-/// The answer to any other client without TLS.
+/// The response to any other plaintext client.
 const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
     content-type: text/plain\r\n\
     connection: close\r\n\
     \r\n\
     This port needs TLS. Use https:// instead of http://.\n";
 
-/// How a port secures its connections.
+/// The TLS settings of a port.
 #[derive(Clone)]
 pub(super) struct Security {
     pub(super) tls: Tls,
@@ -49,7 +49,7 @@ pub(super) struct Security {
 }
 
 impl Security {
-    /// Makes the handshake, with the certificates that are in use now.
+    /// Performs the handshake with the current certificates.
     async fn accept(self, connection: Connection) -> io::Result<ReadyConnection> {
         let from = address_of(&connection);
         let acceptor = TlsAcceptor::from(self.tls.for_server(self.audience).config.clone());
@@ -71,7 +71,7 @@ impl Security {
             stream,
             presented: presented.map(Arc::new),
             security: self,
-            // A resumed session has skipped the check, so the first read repeats it.
+            // A resumed TLS session skips the certificate check, so the first read does it again.
             checked_by: Weak::new(),
             checked_until: None,
             began: UnixTime::now(),
@@ -103,7 +103,7 @@ fn certificate_problem(error: &io::Error) -> Option<String> {
     Some(why)
 }
 
-/// The connections of a port that can be served.
+/// Produces the connections of a port that are ready to be served.
 pub(super) struct Handshakes {
     connections: Connections,
     security: Option<Security>,
@@ -120,7 +120,7 @@ impl Handshakes {
         }
     }
 
-    /// The next connection. If this future is dropped, no connection is lost.
+    /// The next ready connection. This is cancel-safe.
     async fn next(&mut self) -> ReadyConnection {
         loop {
             tokio::select! {
@@ -173,7 +173,7 @@ pub(super) fn shared(
     })
 }
 
-/// Waits until the connection can be served, but no longer than its first byte may take.
+/// Waits until the connection can be served, up to the timeout for its first byte.
 async fn make_ready(connection: Connection, security: Option<Security>) -> io::Result<ReadyConnection> {
     let (due, port) = (connection.due, connection.port);
     let preparing = async {
@@ -196,7 +196,7 @@ async fn make_ready(connection: Connection, security: Option<Security>) -> io::R
     }
 }
 
-/// Tells a client without TLS that it needs it, and closes the connection.
+/// Tells a plaintext client that the port needs TLS, and closes the connection.
 async fn refuse_plain_text(mut connection: Connection) -> io::Result<ReadyConnection> {
     let mut received = [0; 4096];
     let length = connection.read(&mut received).await?;
@@ -218,7 +218,7 @@ async fn close_gently(mut connection: Connection) -> io::Result<()> {
     Ok(())
 }
 
-/// The frame SETTINGS, with which every server begins, and GOAWAY with the error
+/// A SETTINGS frame, with which every server begins, and a GOAWAY frame with the error
 /// INADEQUATE_SECURITY. gRPC clients do not retry after it (RFC 9113, 6.5, 6.8 and 7).
 fn http2_refusal() -> Vec<u8> {
     let length = 8 + TLS_NEEDED.len() as u8;

@@ -55,6 +55,7 @@ impl Default for Health {
 }
 
 impl Health {
+    /// Sets whether all services are reported as serving, and notifies watches.
     pub fn set(&self, serving: bool) {
         let state = if serving {
             State::Serving
@@ -64,7 +65,7 @@ impl Health {
         self.change(state);
     }
 
-    /// Sets the answer to no and ends all watches, because a watch keeps its connection open.
+    /// Reports not serving and ends all watches, because a watch keeps its connection open.
     pub fn end(&self) {
         self.change(State::Over);
     }

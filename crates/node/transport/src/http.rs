@@ -1,6 +1,5 @@
 //! The HTTP endpoint: `/metrics` for Prometheus, `/healthz` and `/readyz` for supervisors and load
-//! balancers, and the console for people. With `tls.metrics`, only the two probes are open to
-//! everyone.
+//! balancers, and the console. With `tls.metrics`, only the two probes are open to everyone.
 
 use axum::Router;
 use axum::body::Body;
@@ -35,13 +34,13 @@ pub(crate) fn router<P: Probe>(metrics: PrometheusHandle, probe: P) -> Router {
         .layer(middleware::map_response(counted))
 }
 
-/// Counts an answer until it is sent. No route reads the body of a request.
+/// Charges a response to the pool until it is sent. No route reads a request body.
 async fn counted(ConnectInfo(client): ConnectInfo<Client>, response: Response) -> Response {
     let response = response.map(tonic::body::Body::new);
     buffers::counted(response, &client.buffers, Protocol::Http).map(Body::new)
 }
 
-/// Passes a request on if its caller may see the cluster.
+/// Middleware that authorizes requests for the console and the metrics.
 async fn guarded<P: Probe>(
     State(probe): State<P>,
     ConnectInfo(client): ConnectInfo<Client>,

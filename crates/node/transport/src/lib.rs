@@ -2,7 +2,6 @@
 //! only one of the two (TLS, health, reflection, HTTP, listening on a bound socket) is in this
 //! crate, so that no other one has to distinguish them.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 #![cfg_attr(
     madsim,
     allow(dead_code, reason = "a simulation has no TLS, HTTP or exporters")
@@ -61,13 +60,14 @@ pub use health::Health;
 #[cfg(not(madsim))]
 pub use real::{
     Listener, caller_address, caller_certificate, connect, install_recorder, knows_callers, only_peers,
-    peer_server, public_server, serve_clients, serve_grpc, serve_http, spreading, with_standard,
+    peer_server, public_server, serve_clients, serve_grpc, serve_http, with_max_connection_age,
+    with_standard,
 };
 #[cfg(madsim)]
 pub use simulated::{
     Backlog, Charge, Health, Listener, SpanExporter, Tls, caller_address, caller_certificate, connect,
     install_recorder, knows_callers, only_peers, peer_server, public_server, serve_clients, serve_grpc,
-    serve_http, spreading, with_standard,
+    serve_http, with_max_connection_age, with_standard,
 };
 #[cfg(not(madsim))]
 pub use span_exporter::SpanExporter;
@@ -75,35 +75,38 @@ pub use span_exporter::SpanExporter;
 pub use tls::Tls;
 pub use token::Token;
 
-/// The identity that a client shows when it connects.
+/// The identity that a client presents in the TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Shown {
+pub enum ClientIdentity {
     /// A certificate with this name.
     Name(String),
     /// A certificate without a usable name, and why.
     Nameless(&'static str),
-    /// No certificate, although this node asks for one.
+    /// No certificate, although this node requests one.
     Nothing,
-    /// This node does not ask for certificates.
+    /// This node does not request client certificates.
     NotAsked,
 }
 
 /// The certificate that the other end of a connection has presented.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Presented {
+pub struct PeerCertificate {
+    /// The serial number, by which the certificate can be revoked.
     pub serial: SerialNumber,
+    /// The start of the validity period.
     pub valid_from: Millis,
+    /// The end of the validity period.
     pub valid_until: Millis,
 }
 
-impl Presented {
-    /// The certificate of a forwarded call. The node that forwards it has checked its dates.
-    /// `None`: the caller has shown none.
-    pub fn to_another_node(serial: &str) -> Option<Self> {
+impl PeerCertificate {
+    /// The certificate of a forwarded call, without dates, because the forwarding node has checked
+    /// them. `None`: the caller presented none.
+    pub fn of_forwarded_call(serial: &str) -> Option<Self> {
         if serial.is_empty() {
             return None;
         }
-        Some(Presented {
+        Some(PeerCertificate {
             serial: SerialNumber::parse(serial).ok()?,
             valid_from: Millis(0),
             valid_until: Millis(u64::MAX),
@@ -111,23 +114,23 @@ impl Presented {
     }
 }
 
-/// When the first certificate of a file expires.
+/// The earliest expiry among the certificates of a file.
 #[derive(Debug, Clone)]
 pub struct Expiry {
     /// The setting in `[tls]` that names the file.
     pub setting: &'static str,
-    /// Seconds since 1970.
+    /// The expiry, in Unix seconds.
     pub(crate) at_s: i64,
-    /// How long before that it should have been replaced.
+    /// How many seconds before the expiry the certificate should have been renewed.
     pub warning_s: i64,
-    /// The certificate, for messages.
+    /// A description of the certificate, for messages.
     pub(crate) what: String,
-    /// The same time, for messages.
+    /// The expiry date, for messages.
     pub(crate) date: String,
 }
 
 impl Expiry {
-    /// Seconds from `now` until then; negative afterwards.
+    /// Seconds from `now` until the expiry. Negative once it has passed.
     pub fn left_s(&self, now: Millis) -> i64 {
         self.at_s
             .saturating_sub(i64::try_from(now.0 / 1_000).unwrap_or(i64::MAX))
@@ -144,12 +147,12 @@ impl Expiry {
     }
 }
 
-/// The result of reading the certificate files again.
+/// The result of reloading the certificate files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reread {
+pub enum Reload {
     /// The certificates in use are those in the files.
     Unchanged,
-    /// The files have just changed, and may be about to change further. The next reading decides.
+    /// The files have just changed, and may still be changing. The next reload decides.
     Changing,
     /// New connections use the new certificates.
     Taken,
@@ -162,17 +165,17 @@ pub enum Reread {
 pub enum Readiness {
     /// Clients should use it.
     Ready,
-    /// The node is applying again what was acknowledged before it started.
+    /// The node is replaying the log entries that were acknowledged before it started.
     Starting,
     /// There has been no leader for longer than an election takes.
     NoLeader,
     /// A leader is known, but no quorum confirms it.
     NoQuorum,
-    /// The node has not opened the keys with which secrets are sealed.
+    /// The node has not unwrapped the keys that encrypt secrets.
     NoKey,
-    /// An earlier cluster has the same id.
+    /// An earlier cluster was bootstrapped with the same ID.
     SecondCluster,
-    /// A restore has replaced the cluster, so it takes no writes.
+    /// A restore has fenced the cluster, so it accepts no writes.
     Replaced,
     /// The node lacks too much of the log.
     CatchingUp,
@@ -205,7 +208,7 @@ impl Readiness {
 
 /// The node's state for the HTTP endpoint.
 pub trait Probe: Clone + Send + Sync + 'static {
-    /// The failure that ends this node, if there is one.
+    /// The fatal error that is stopping this node, if any.
     fn fatal(&self) -> Option<String>;
     /// Whether clients should use this node.
     fn readiness(&self) -> Readiness;
@@ -221,7 +224,9 @@ pub enum TransportError {
     /// The node cannot listen on a port.
     #[error("cannot listen on {address}: {message}")]
     Listen {
+        /// The address that the node tried to bind.
         address: std::net::SocketAddr,
+        /// The error from the operating system.
         message: String,
     },
     /// This machine does not have the listen address, even after the node has waited for it.
@@ -229,10 +234,18 @@ pub enum TransportError {
         "cannot listen on {address}: this machine does not have the address. Is the network up, and is the setting \
          right?"
     )]
-    NoSuchAddress { address: std::net::SocketAddr },
+    NoSuchAddress {
+        /// The configured listen address.
+        address: std::net::SocketAddr,
+    },
     /// A certificate file cannot be used.
     #[error("{what}: {message}")]
-    Certificate { what: String, message: String },
+    Certificate {
+        /// The setting or file that cannot be used.
+        what: String,
+        /// Why it cannot be used.
+        message: String,
+    },
     /// The settings for traces cannot be used.
     #[error("the [traces] section cannot be used: {0}")]
     Traces(String),

@@ -49,7 +49,7 @@ pub(super) fn message(resource: &Resource, requests: &[RequestSpans]) -> ExportT
     }
 }
 
-/// The span of a request, and those of its steps.
+/// The span of a request, and those of its stages.
 fn spans(request: &RequestSpans) -> Vec<Span> {
     let trace_id = u128::from_str_radix(&request.trace_id, 16).unwrap_or_default();
     let ended = request.ended.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -77,7 +77,7 @@ fn spans(request: &RequestSpans) -> Vec<Span> {
             request.duration,
         )
     };
-    let of_steps = request.steps.ended.iter().map(|step| Span {
+    let of_steps = request.stage_spans.ended.iter().map(|step| Span {
         name: step.stage.name().to_owned(),
         kind: match step.stage {
             Stage::Forward => SpanKind::Client.into(),
@@ -100,15 +100,15 @@ fn attributes(request: &RequestSpans) -> Vec<KeyValue> {
     if request.forwarded {
         attributes.push(attribute("holdfast.forwarded", Value::BoolValue(true)));
     }
-    if request.steps.left_out > 0 {
-        let left_out = Value::IntValue(request.steps.left_out.into());
+    if request.stage_spans.left_out > 0 {
+        let left_out = Value::IntValue(request.stage_spans.left_out.into());
         attributes.push(attribute("holdfast.stages_left_out", left_out));
     }
     attributes
 }
 
-/// Whether an error counts as one of the server. For other codes, the request was wrong or the data
-/// did not allow it.
+/// Whether a status code is a server error. Other codes mean that the request was invalid, or that
+/// the data did not allow it.
 fn is_fault_of_server(code: Code) -> bool {
     matches!(
         code,
@@ -158,7 +158,7 @@ pub(super) mod tests {
             method: "holdfast.v1.AccountService/CreateAccount".into(),
             code: Code::Unavailable,
             forwarded: false,
-            steps: timeline.take_steps().unwrap(),
+            stage_spans: timeline.take_stage_spans().unwrap(),
             ended: SystemTime::now(),
             duration: Duration::from_secs(1),
         }

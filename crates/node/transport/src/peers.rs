@@ -15,9 +15,9 @@ use tonic::transport::Channel;
 
 use crate::Tls;
 
-/// The fact in a refusal that names the cluster of the refusing node.
+/// The error metadata key with the cluster ID of the refusing node.
 pub const CLUSTER_ID: &str = "cluster_id";
-/// The fact that names the answering node, if the call was for another one.
+/// The error metadata key with the ID of the answering node, if the call was for another one.
 pub const NODE_ID: &str = "node_id";
 /// Minimum time between two log lines about nodes of other clusters.
 const STRANGER_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -33,6 +33,7 @@ pub struct Peers {
 }
 
 impl Peers {
+    /// Creates the channel pool of the node `me`. No connection is opened yet.
     pub fn new(cluster: ClusterId, me: NodeId, tls: Option<Tls>, message_bytes_max: usize) -> Self {
         Peers {
             cluster,
@@ -45,7 +46,7 @@ impl Peers {
     }
 
     /// Opens new connections for the next calls, because this node's certificates have changed.
-    /// Calls that have begun end on the old ones.
+    /// Calls in progress finish on the old ones.
     pub fn reconnect(&self) {
         self.channels.lock().clear();
     }
@@ -69,7 +70,8 @@ impl Peers {
             .max_encoding_message_size(bytes))
     }
 
-    /// The header of a call to node `to`, while this node has not joined a cluster.
+    /// The header of a call to node `to`, without the bootstrap's identity. `Shard::header` adds
+    /// that.
     pub fn header(&self, to: NodeId) -> ForwardHeader {
         ForwardHeader {
             cluster_id: Bytes::copy_from_slice(self.cluster.0.as_bytes()),
@@ -79,7 +81,7 @@ impl Peers {
         }
     }
 
-    /// Checks that a call comes from this cluster. Its sender may not know this node's id.
+    /// Checks that a call comes from this cluster. Its sender may not know this node's ID.
     pub fn check_cluster(&self, header: Option<ForwardHeader>) -> Result<NodeId, Failure> {
         let to_node = self.me;
         self.check(header.map(|header| ForwardHeader { to_node, ..header }).as_ref())
@@ -89,7 +91,7 @@ impl Peers {
     pub fn check(&self, header: Option<&ForwardHeader>) -> Result<NodeId, Failure> {
         match header {
             Some(header) if header.cluster_id[..] != self.cluster.0.as_bytes()[..] => {
-                Err(self.stranger(header))
+                Err(self.refuse_other_cluster(header))
             }
             Some(header) if header.to_node != self.me => Err(Problem::new(
                 Reason::NotLeader,
@@ -108,9 +110,9 @@ impl Peers {
         }
     }
 
-    /// Refuses a node of another cluster. That node will call again and again, so this is logged
-    /// only from time to time.
-    fn stranger(&self, header: &ForwardHeader) -> Failure {
+    /// Refuses a node of another cluster. That node keeps retrying, so the log line is
+    /// rate-limited.
+    fn refuse_other_cluster(&self, header: &ForwardHeader) -> Failure {
         let theirs = uuid::Uuid::from_slice(&header.cluster_id)
             .map_or_else(|_| "with an unreadable id".to_owned(), |id| id.to_string());
         let mut logged = self.stranger_logged.lock();

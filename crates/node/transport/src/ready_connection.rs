@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use tonic::Extensions;
 use tonic::transport::server::Connected;
 
-use super::Presented;
+use super::PeerCertificate;
 use super::accept::{Calls, Connection};
 use super::buffers::Buffers;
 use super::handshake::{Handshakes, Security};
@@ -36,17 +36,17 @@ pub(super) enum ReadyConnection {
 pub(super) struct Encrypted {
     pub(super) stream: TlsStream<Connection>,
     /// The client's certificate.
-    pub(super) presented: Option<Arc<Presented>>,
+    pub(super) presented: Option<Arc<PeerCertificate>>,
     pub(super) security: Security,
-    /// What has last accepted the client's certificate.
+    /// The TLS configuration that last accepted the client's certificate. A reload drops it.
     pub(super) checked_by: Weak<Port>,
-    /// When the next authority expires on which that check may depend.
+    /// The next expiry of a CA certificate on which that check may depend.
     pub(super) checked_until: Option<UnixTime>,
     pub(super) began: UnixTime,
 }
 
 impl Encrypted {
-    /// Lets nothing pass once the client's certificate no longer counts, not even within a stream.
+    /// Fails all I/O once the client's certificate is no longer trusted, even within a stream.
     fn check(&mut self) -> io::Result<()> {
         let is_trusted = self.is_trusted();
         let (Some(presented), Security { tls, audience }) = (&self.presented, &self.security) else {
@@ -68,7 +68,8 @@ impl Encrypted {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
     }
 
-    /// Repeats the check of the handshake after new files, and whenever an authority expires.
+    /// Verifies the client's certificate again after a reload, and whenever a CA certificate
+    /// expires.
     fn is_trusted(&mut self) -> bool {
         if self.checked_by.strong_count() > 0 && self.checked_until.is_none_or(|end| UnixTime::now() <= end) {
             return true;
@@ -78,7 +79,8 @@ impl Encrypted {
             UnixTime::now(),
         );
         if let Some([first, rest @ ..]) = self.stream.get_ref().1.peer_certificates() {
-            // An expiry must not cut all nodes off from each other at one moment.
+            // Peers are checked as of the connection's start, so that an expiry does not partition
+            // all nodes at once.
             let at = if self.security.audience == Audience::Peers {
                 self.began
             } else {
@@ -95,13 +97,13 @@ impl Encrypted {
     }
 }
 
-/// The address that a connection comes from. `None`: the client has left.
+/// The address that a connection comes from. `None`: the client has disconnected.
 pub(super) fn address_of(connection: &Connection) -> Option<IpAddr> {
     let address = connection.socket().peer_addr().ok();
     address.map(|address| address.ip().to_canonical())
 }
 
-/// Both kinds of connection.
+/// A plain or an encrypted stream.
 trait Io: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
@@ -173,27 +175,27 @@ impl AsyncWrite for ReadyConnection {
 /// The client at the other end of a connection. Each request has it in its extensions.
 #[derive(Clone)]
 pub(super) struct Client {
-    /// The first certificate that it showed.
+    /// The leaf certificate that the client presented.
     certificate: Option<Arc<CertificateDer<'static>>>,
     /// The serial number and the dates of that certificate.
-    presented: Option<Arc<Presented>>,
-    /// The address that it connects from. `None`: it had left before the address was read.
+    presented: Option<Arc<PeerCertificate>>,
+    /// The client's address. `None`: it disconnected before the address was read.
     address: Option<IpAddr>,
-    /// Its calls that wait for their answers.
+    /// The client's calls that are waiting for their responses.
     pub(super) calls: Calls,
-    /// The memory of its requests and answers.
+    /// The pool memory of the client's requests and responses.
     pub(super) buffers: Arc<Buffers>,
     pub(super) wrong_signatures: Arc<WrongSignatures>,
 }
 
 impl Client {
-    /// The first certificate that the client of this request showed.
+    /// The leaf certificate that the client of this request presented.
     pub(super) fn certificate(extensions: &Extensions) -> Option<&CertificateDer<'static>> {
         extensions.get::<Client>()?.certificate.as_deref()
     }
 
-    /// The serial number and the dates of that certificate.
-    pub(super) fn presented(extensions: &Extensions) -> Option<Arc<Presented>> {
+    /// The serial number and the validity period of this request's client certificate.
+    pub(super) fn presented(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
         extensions.get::<Client>()?.presented.clone()
     }
 

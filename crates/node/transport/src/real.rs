@@ -23,44 +23,44 @@ use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Extensions, Request, Status};
 use tower_layer::{Identity as Plain, Stack};
 
-use super::accept::{Connections, Patience};
+use super::accept::{Connections, IdleTimeouts};
 use super::buffers::{CountingLayer, Pool, WINDOW_BYTES};
 use super::connect_protocol::ConnectLayer;
 use super::handshake::{Handshakes, Security, shared};
 use super::ready_connection::Client;
 use super::tls::Audience;
 use super::tonic_errors::TonicErrorsLayer;
-use super::{Health, Presented, Probe, Tls, TransportError, http};
+use super::{Health, PeerCertificate, Probe, Tls, TransportError, http};
 
 /// How often a silent connection is sent a ping, and how long the answer may take.
 const PING: Duration = Duration::from_secs(20);
 const PONG: Duration = Duration::from_secs(10);
-/// A TLS handshake or the first byte may take `first`. `silence` closes a connection that answers
-/// no pings.
-const PATIENCE: Patience = Patience {
+/// The idle timeouts: `first` for the TLS handshake or the first byte, and `silence` for a
+/// connection that answers no pings.
+const IDLE_TIMEOUTS: IdleTimeouts = IdleTimeouts {
     first: Duration::from_secs(10),
     silence: Duration::from_secs(45),
 };
 
-/// The metrics port sends no pings, and Prometheus keeps its connection open between two scrapes,
-/// for up to five minutes.
-const SCRAPED: Patience = Patience {
-    first: PATIENCE.first,
+/// The idle timeouts of the metrics port. It sends no pings, and Prometheus keeps its connection
+/// open between two scrapes, for up to five minutes.
+const METRICS_IDLE_TIMEOUTS: IdleTimeouts = IdleTimeouts {
+    first: IDLE_TIMEOUTS.first,
     silence: Duration::from_secs(600),
 };
 /// How long a start waits for a listen address that this machine does not have yet. After a power
 /// cut, switches and DHCP servers may need more time than the node.
-const ADDRESS: Duration = Duration::from_secs(60);
+const ADDRESS_WAIT: Duration = Duration::from_secs(60);
 /// Approximate maximum age of a client's connection.
-const AGE: Duration = Duration::from_secs(1_800);
-/// How often clients that connect to a draining node are told to leave.
-const AGAIN: Duration = Duration::from_secs(5);
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(1_800);
+/// How often clients that connect to a draining node are sent GOAWAY.
+const GOAWAY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How much another node may send on a stream before this node has read it. At 150 ms of round
-/// trip, that allows 110 MB per second.
+/// The HTTP/2 stream window for other nodes. At a round trip of 150 ms, it allows 110 MB per
+/// second.
 const PEER_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The least memory for the requests and answers of a port: a few of the largest messages.
+/// The minimum pool size of a port: a few of the largest messages.
 const POOL_BYTES_MIN: u64 = 16 << 20;
 
 /// The layers around the services of a port.
@@ -76,6 +76,8 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// Binds `address` for the port named `port`, which decides its pool size, timeouts and
+    /// certificate checks. Waits up to a minute if the machine does not have the address yet.
     pub async fn bind(
         port: &'static str,
         address: SocketAddr,
@@ -86,9 +88,13 @@ impl Listener {
             address,
             message: error.to_string(),
         };
-        let socket = bound(port, address, ADDRESS).await?;
+        let socket = bind_when_available(port, address, ADDRESS_WAIT).await?;
         let address = socket.local_addr().map_err(failed)?;
-        let patience = if port == "metrics" { SCRAPED } else { PATIENCE };
+        let patience = if port == "metrics" {
+            METRICS_IDLE_TIMEOUTS
+        } else {
+            IDLE_TIMEOUTS
+        };
         let pool = Pool::new(port, pool_bytes(port, limits));
         Ok(Listener {
             connections: Connections::new(socket, port, limits.max_connections, patience, pool),
@@ -110,7 +116,7 @@ impl Listener {
     }
 }
 
-/// The memory for the requests that arrive at a port, and for its unread answers.
+/// The pool size of a port, for arriving requests and unread responses.
 fn pool_bytes(port: &str, limits: &LimitsSection) -> usize {
     let parts = match port {
         "client" => 1,
@@ -122,7 +128,7 @@ fn pool_bytes(port: &str, limits: &LimitsSection) -> usize {
 }
 
 /// Binds an address. If this machine does not have the address yet, waits for it.
-async fn bound(
+async fn bind_when_available(
     port: &'static str,
     address: SocketAddr,
     patience: Duration,
@@ -156,8 +162,8 @@ pub fn peer_server() -> Server<Wrapped> {
         .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
 }
 
-/// A server for clients, which may call it without gRPC. `message_bytes_max`: their largest
-/// message.
+/// A server for clients, which accepts gRPC and the Connect protocol. `message_bytes_max` limits
+/// their messages.
 pub fn public_server(message_bytes_max: usize) -> Server<Wrapped> {
     server(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
 }
@@ -175,15 +181,14 @@ fn server(message_bytes_max: Option<usize>) -> Server<Wrapped> {
 }
 
 /// Limits the age of connections, for a port to which clients stay connected. An old connection is
-/// told to end, so that clients find new nodes behind a load balancer or a name with several
+/// sent GOAWAY, so that clients find new nodes behind a load balancer or a name with several
 /// addresses. Work in progress on the connection is finished, even a stream that takes a day.
-pub fn spreading(server: Server<Wrapped>) -> Server<Wrapped> {
-    aging(server, AGE)
+pub fn with_max_connection_age(server: Server<Wrapped>) -> Server<Wrapped> {
+    with_age_limit(server, CONNECTION_AGE_MAX)
 }
 
-fn aging(server: Server<Wrapped>, age: Duration) -> Server<Wrapped> {
-    // The age is random, because nodes that started together would otherwise lose their clients
-    // together.
+fn with_age_limit(server: Server<Wrapped>, age: Duration) -> Server<Wrapped> {
+    // Jitter keeps nodes that started together from losing their clients together.
     server.max_connection_age(age.mul_f64(rand::random_range(0.9..1.1)))
 }
 
@@ -219,7 +224,7 @@ pub async fn serve_clients(
         let until = {
             let lifecycle = lifecycle.clone();
             async move {
-                lifecycle.clients_should_leave(AGAIN).await;
+                lifecycle.clients_should_leave(GOAWAY_INTERVAL).await;
                 drop(accepts);
             }
         };
@@ -290,8 +295,8 @@ fn has_name(extensions: &Extensions, name: &str) -> bool {
     }
 }
 
-/// Whether this node knows its callers by their certificates. Otherwise they have the names that
-/// they give.
+/// Whether this node authenticates its callers with certificates. Otherwise they declare their own
+/// names.
 pub fn knows_callers(tls: Option<&Tls>) -> bool {
     tls.is_some_and(Tls::asks_for_certificates)
 }
@@ -301,8 +306,8 @@ pub fn caller_address(extensions: &Extensions) -> Option<IpAddr> {
     Client::address(extensions)
 }
 
-/// The certificate that the client of a request has shown.
-pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<Presented>> {
+/// The certificate that the client of a request has presented.
+pub fn caller_certificate(extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
     Client::presented(extensions)
 }
 
@@ -403,14 +408,18 @@ mod tests {
         // Reserved for documentation (RFC 5737), so no machine has it.
         let missing = "192.0.2.1:7101".parse().unwrap();
         let (began, patience) = (Instant::now(), Duration::from_millis(300));
-        let error = bound("client", missing, patience).await.unwrap_err();
+        let error = bind_when_available("client", missing, patience)
+            .await
+            .unwrap_err();
         assert!(began.elapsed() >= patience);
         // A missing address has another exit code than a wrong setting.
         assert!(matches!(StartError::from(error), StartError::NoSuchAddress(_)));
 
         let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let taken = other.local_addr().unwrap();
-        let error = bound("client", taken, ADDRESS).await.unwrap_err();
+        let error = bind_when_available("client", taken, ADDRESS_WAIT)
+            .await
+            .unwrap_err();
         assert!(matches!(StartError::from(error), StartError::Transport(_)));
     }
 
@@ -435,7 +444,7 @@ mod tests {
             .await
             .unwrap();
         let address = listener.address();
-        let mut router = aging(public_server(4_096), Duration::from_millis(100));
+        let mut router = with_age_limit(public_server(4_096), Duration::from_millis(100));
         let router = router.add_service(Health::default().service());
         tokio::spawn(serve_grpc(router, listener, std::future::pending()));
         let socket = tokio::net::TcpStream::connect(address).await.unwrap();

@@ -1,4 +1,5 @@
-//! The transport in simulation, which has no TLS, health, reflection or HTTP.
+//! The transport in simulation, which has no TLS, health, reflection or HTTP. Each item stands in
+//! for the production item of the same name.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -17,7 +18,7 @@ use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Extensions, Response};
 
-use super::{Expiry, Presented, Probe, Reread, Shown, Token, TransportError};
+use super::{ClientIdentity, Expiry, PeerCertificate, Probe, Reload, Token, TransportError};
 
 /// How often a silent connection is sent a ping, and how long the answer may take, as in
 /// production.
@@ -30,6 +31,7 @@ pub struct Listener {
 }
 
 impl Listener {
+    /// Only stores the address. The simulated server binds it when it starts.
     pub async fn bind(
         _port: &'static str,
         address: SocketAddr,
@@ -39,27 +41,31 @@ impl Listener {
         Ok(Listener { address })
     }
 
+    /// The address to listen on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// Simulated connections count no bytes, so each answer has room.
+/// Simulated connections have no memory pool, so every response fits.
 #[derive(Clone)]
 pub struct Backlog;
 
-/// The room of an answer.
+/// A charge for no bytes.
 pub struct Charge;
 
 impl Backlog {
+    /// Returns a backlog that charges nothing.
     pub fn of(_extensions: &Extensions) -> Self {
         Backlog
     }
 
+    /// Always succeeds.
     pub fn room_for(&self, _bytes: usize, _is_small: bool) -> Option<Charge> {
         Some(Charge)
     }
 
+    /// Returns the response unchanged.
     pub fn attach<T>(self, response: Response<T>) -> Response<T> {
         response
     }
@@ -70,6 +76,7 @@ impl Backlog {
 pub struct Tls;
 
 impl Tls {
+    /// Returns `None`, or an error if `[tls]` is configured.
     pub fn load(config: &Config) -> Result<Option<Self>, TransportError> {
         if config.tls.is_none() {
             return Ok(None);
@@ -80,38 +87,47 @@ impl Tls {
         })
     }
 
-    pub async fn read_again(&self, _at_once: bool) -> Reread {
-        Reread::Unchanged
+    /// Always `Unchanged`: there are no files to reload.
+    pub async fn read_again(&self, _at_once: bool) -> Reload {
+        Reload::Unchanged
     }
 
+    /// Always `None`: there are no files to refuse.
     pub fn refused(&self) -> Option<String> {
         None
     }
 
+    /// Always empty: there is no certificate to check.
     pub fn objections(&self) -> Vec<String> {
         Vec::new()
     }
 
+    /// Always empty: there is no certificate to check.
     pub fn unnamed_hosts(&self) -> Vec<String> {
         Vec::new()
     }
 
+    /// Always empty: there is no certificate that expires.
     pub fn expiries(&self) -> Vec<Expiry> {
         Vec::new()
     }
 
+    /// Always `None`: there is no CA for clients.
     pub fn clients_locked_out(&self) -> Option<String> {
         None
     }
 
+    /// Always `None`: Raft's connections are not encrypted.
     pub fn for_peers(&self) -> Option<PeerTls> {
         None
     }
 
-    pub fn shown(&self, _extensions: &Extensions) -> Shown {
-        Shown::NotAsked
+    /// Always `NotAsked`: clients present no certificates.
+    pub fn identity(&self, _extensions: &Extensions) -> ClientIdentity {
+        ClientIdentity::NotAsked
     }
 
+    /// Always `None`: there are no token issuers.
     pub fn token(
         &self,
         _metadata: &MetadataMap,
@@ -121,34 +137,43 @@ impl Tls {
         Ok(None)
     }
 
+    /// Returns at once: there are no token issuers.
     pub async fn follow_issuers(&self) {}
 
+    /// Always empty: there are no token issuers.
     pub fn unusable_issuer_files(&self) -> Vec<String> {
         Vec::new()
     }
 
+    /// Always empty: there are no token issuers.
     pub fn issuer_troubles(&self) -> Vec<String> {
         Vec::new()
     }
 
+    /// Always `None`: the node has no certificate.
     pub fn serial_number(&self) -> Option<SerialNumber> {
         None
     }
 
+    /// Ignores the revocations, and reports no change.
     pub fn revoke(&self, _serials: BTreeSet<SerialNumber>) -> bool {
         false
     }
 
+    /// Always `false`: the node has no certificate.
     pub fn own_is_revoked(&self) -> bool {
         false
     }
 
-    pub fn note_use(&self, _name: &str, _certificate: &Presented, _now: Millis) {}
+    /// Does nothing: client certificates are not tracked.
+    pub fn note_use(&self, _name: &str, _certificate: &PeerCertificate, _now: Millis) {}
 
+    /// Always empty: client certificates are not tracked.
     pub fn expiring_clients(&self, _now: Millis) -> Vec<String> {
         Vec::new()
     }
 
+    /// Does nothing: no certificate is ever refused in a handshake.
     pub fn log_refusal(&self, _from: Option<IpAddr>, _why: &str) {}
 }
 
@@ -156,6 +181,7 @@ impl Tls {
 pub struct SpanExporter;
 
 impl SpanExporter {
+    /// Fails if a collector is configured.
     pub fn check(config: &Config) -> Result<(), TransportError> {
         if config.traces.endpoint.is_none() {
             return Ok(());
@@ -163,15 +189,19 @@ impl SpanExporter {
         Err(TransportError::Traces("the simulation has no collector".into()))
     }
 
+    /// Returns `None`, or an error if a collector is configured.
     pub fn start(config: &Config) -> Result<Option<Self>, TransportError> {
         Self::check(config).map(|()| None)
     }
 
+    /// Discards the spans.
     pub fn send(&self, _request: RequestSpans) {}
 
+    /// Returns at once: nothing is queued.
     pub async fn finish(&self, _within: Duration) {}
 }
 
+/// The server of the peer port, with the same keepalive pings as in production.
 pub fn peer_server() -> Server {
     Server::builder()
         .http2_keepalive_interval(Some(PING))
@@ -183,10 +213,12 @@ pub fn public_server(_message_bytes_max: usize) -> Server {
     peer_server()
 }
 
-pub fn spreading(server: Server) -> Server {
+/// Returns the server unchanged: simulated connections have no maximum age.
+pub fn with_max_connection_age(server: Server) -> Server {
     server
 }
 
+/// Serves gRPC on the simulated network until `stop`.
 pub async fn serve_grpc(
     router: Router,
     listener: Listener,
@@ -215,15 +247,19 @@ impl Default for Health {
 }
 
 impl Health {
+    /// Ignores the state.
     pub fn set(&self, _serving: bool) {}
 
+    /// Does nothing: there are no health watches.
     pub fn end(&self) {}
 }
 
+/// Returns the router unchanged, without health and reflection.
 pub fn with_standard(router: Router, _health: &Health) -> Router {
     router
 }
 
+/// A channel to another node over the simulated network. It connects on first use.
 pub fn connect(address: &str, _tls: Option<&Tls>) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     Ok(endpoint
@@ -244,14 +280,16 @@ pub fn caller_address(_extensions: &Extensions) -> Option<IpAddr> {
 }
 
 /// Simulated callers have no certificates.
-pub fn caller_certificate(_extensions: &Extensions) -> Option<Arc<Presented>> {
+pub fn caller_certificate(_extensions: &Extensions) -> Option<Arc<PeerCertificate>> {
     None
 }
 
+/// Returns the service unchanged: the simulated network is trusted.
 pub fn only_peers<S>(service: S, _tls: Option<&Tls>) -> S {
     service
 }
 
+/// Serves nothing, and waits for `stop`.
 pub async fn serve_http(
     _listener: Listener,
     _probe: impl Probe,
@@ -261,4 +299,5 @@ pub async fn serve_http(
     Ok(())
 }
 
+/// Does nothing: simulated nodes serve no metrics.
 pub fn install_recorder() {}

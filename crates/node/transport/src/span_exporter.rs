@@ -34,16 +34,16 @@ const QUEUE_REQUESTS: usize = 4_096;
 /// most collectors.
 const MESSAGE_SPANS: usize = 2_048;
 /// A message with fewer spans is sent after this time.
-const GATHER: Duration = Duration::from_secs(1);
+const BATCH_WINDOW: Duration = Duration::from_secs(1);
 /// How long a connection may take.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the collector may take for one message.
-const ANSWER: Duration = Duration::from_secs(10);
-/// How long a message is sent again while the collector is away. It may just be restarting.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The pause before the first repetition. It doubles each time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a message is retried while the collector is unreachable. It may just be restarting.
+const RETRY_WINDOW: Duration = Duration::from_secs(30);
+/// The pause before the first retry. It doubles each time.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The least time between two warnings.
+/// The minimum time between two warnings.
 const WARN_AGAIN: Duration = Duration::from_secs(60);
 
 /// Exports the spans of this node.
@@ -59,7 +59,7 @@ impl SpanExporter {
     /// Checks the settings as a start does.
     ///
     /// # Errors
-    /// If the address or the certificate of the authority cannot be used.
+    /// If the address or the CA certificate cannot be used.
     pub fn check(config: &Config) -> Result<(), TransportError> {
         endpoint(&config.traces).map(drop).map_err(TransportError::Traces)
     }
@@ -130,7 +130,7 @@ fn endpoint(section: &TracesSection) -> Result<Option<Endpoint>, String> {
     };
     let endpoint = Endpoint::from_shared(address.clone())
         .map_err(|error| format!("traces.endpoint is not valid: {error}"))?
-        .connect_timeout(CONNECT);
+        .connect_timeout(CONNECT_TIMEOUT);
     let Some(path) = &section.ca else {
         return Ok(Some(endpoint));
     };
@@ -151,7 +151,7 @@ fn client(endpoint: &Endpoint) -> TraceServiceClient<Channel> {
 /// The requests for the next message. `None`: the node stops, and all are sent.
 async fn next_requests(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<RequestSpans>> {
     let first = queue.recv().await?;
-    let due = Instant::now() + GATHER;
+    let due = Instant::now() + BATCH_WINDOW;
     let mut spans = first.count();
     let mut requests = vec![first];
     while spans < MESSAGE_SPANS
@@ -163,9 +163,9 @@ async fn next_requests(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<R
     Some(requests)
 }
 
-/// Whether the collector may accept the same message later. This follows OTLP, except that unknown
-/// errors are mostly those of a broken connection.
-fn may_pass(code: Code) -> bool {
+/// Whether the error is retryable. This follows OTLP, except that `Unknown` is retried too, because
+/// it mostly means a broken connection.
+fn is_retryable(code: Code) -> bool {
     matches!(
         code,
         Code::Unknown
@@ -195,18 +195,18 @@ impl Delivery {
         }
     }
 
-    /// Sends a message, again and again while the collector is away.
+    /// Sends a message, and retries while the collector is unreachable.
     async fn deliver(&mut self, requests: &[RequestSpans]) {
         let spans: usize = requests.iter().map(RequestSpans::count).sum();
         let message = otlp::message(&self.resource, requests);
-        let give_up = Instant::now() + PATIENCE;
+        let give_up = Instant::now() + RETRY_WINDOW;
         let mut pause = PAUSE;
         loop {
             let status = match self.send(message.clone()).await {
                 Ok(response) => return self.accepted(response),
                 Err(status) => status,
             };
-            let is_last = !may_pass(status.code()) || Instant::now() + pause > give_up;
+            let is_last = !is_retryable(status.code()) || Instant::now() + pause > give_up;
             if is_last {
                 self.dropped.add(spans);
             }
@@ -224,13 +224,13 @@ impl Delivery {
         &mut self,
         message: ExportTraceServiceRequest,
     ) -> Result<ExportTraceServiceResponse, Status> {
-        match timeout(ANSWER, self.client.export(message)).await {
+        match timeout(RESPONSE_TIMEOUT, self.client.export(message)).await {
             Ok(answer) => answer.map(tonic::Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded("the collector does not answer")),
         }
     }
 
-    /// The collector has accepted a message, but perhaps not all of its spans.
+    /// Handles a successful response, which may still reject some of the spans.
     fn accepted(&mut self, response: ExportTraceServiceResponse) {
         let partial = response.partial_success.unwrap_or_default();
         let rejected = usize::try_from(partial.rejected_spans).unwrap_or(0);
@@ -245,7 +245,7 @@ impl Delivery {
         }
     }
 
-    /// Connects again after an error. The authority may have a new certificate by now.
+    /// Reconnects after an error, and reads the CA certificate again, which may have been renewed.
     async fn reconnect(&mut self) {
         let section = self.section.clone();
         // In a thread for blocking work, because a network file system may not answer.

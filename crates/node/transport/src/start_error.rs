@@ -20,7 +20,7 @@ pub enum StartError {
     /// The data directory cannot be used, or Raft did not start.
     #[error(transparent)]
     Consensus(#[from] holdfast_consensus::StartError),
-    /// The data directory is empty, but this node id has been used before.
+    /// The data directory is empty, but this node ID has been used before.
     #[error(
         "node {node} has no data, but its cluster remembers this node id. Check its volume and node.data_dir. A node \
          that has lost its votes and log entries must not rejoin under its old id. If the data is lost, give the \
@@ -28,28 +28,28 @@ pub enum StartError {
          with `holdfast cluster replace`"
     )]
     IdUsed {
-        /// The node id.
+        /// The node ID.
         node: NodeId,
     },
-    /// Another node runs with this id, or with a later one of its line.
+    /// Another node runs with this ID, or with an ID that it took after a rebuild.
     #[error(
         "node {node} has no data, and another node with this number is running at {peer}. Each node needs a node.id \
          of its own"
     )]
     IdInUse {
-        /// The node id.
+        /// The node ID.
         node: NodeId,
         /// The peer address of the other node.
         peer: String,
     },
-    /// The node has lost its data, and the others cannot take it in now. They may be able to later.
+    /// The node has lost its data, and no majority is available to admit it. A retry may succeed.
     #[error(
         "node {node} has lost its data, and returns by itself only while a majority of the voters answers. Start the \
          other voters. If a majority has lost its data, put their disks back, or run `holdfast recover` on a node \
          that still has its own"
     )]
     NoMajority {
-        /// The node id.
+        /// The node ID.
         node: NodeId,
     },
     /// This node was removed from its cluster.
@@ -59,12 +59,12 @@ pub enum StartError {
          cluster.initial_members, and add it with `holdfast cluster add-learner`"
     )]
     Removed {
-        /// The node id.
+        /// The node ID.
         node: NodeId,
         /// A later membership, which does not include the node.
         membership: String,
     },
-    /// Founders in this node's configuration belong to another cluster.
+    /// Initial members in this node's configuration belong to another cluster.
     #[error(
         "this node is configured for cluster {configured}, but {peer} belongs to cluster {found}. If this node is \
          meant for that cluster, set cluster.id to {found}; if not, correct the addresses in \
@@ -73,14 +73,14 @@ pub enum StartError {
     OtherCluster {
         /// The cluster in the configuration.
         configured: String,
-        /// The founder that belongs to another cluster.
+        /// The initial member that belongs to another cluster.
         peer: String,
-        /// The founder's cluster.
+        /// The ID of that member's cluster.
         found: String,
         /// The data directory, which was created for the wrong cluster.
         data_dir: String,
     },
-    /// Consensus refused the founding members, or has stopped.
+    /// Raft refused the initial membership, or has stopped.
     #[error("the cluster cannot be created: {0}")]
     Found(String),
 }

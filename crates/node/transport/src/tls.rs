@@ -1,9 +1,9 @@
-//! The certificates in use, and how newer ones replace them.
+//! The TLS certificates in use, and their reload.
 //!
-//! The node's certificate, its key and the certificates of authorities are replaced together or not
-//! at all. So a certificate is never used with the key of another one, even if the files are
-//! replaced one after the other. New connections use the new certificates. Existing connections
-//! keep theirs, as long as the authorities in use accept their client.
+//! The node's certificate, its key and the CA certificates are replaced together or not at all. So
+//! a certificate is never used with the key of another one, even if the files are replaced one
+//! after the other. New connections use the new certificates. Existing connections keep theirs, as
+//! long as the current CAs accept their client.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,13 +27,13 @@ use tonic::Extensions;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
-use super::certificates::{Certificates, Needs, objections};
-use super::client_certificates::{Expiring, Logged};
+use super::certificates::{Certificates, Requirements, objections};
+use super::client_certificates::{Expiring, LogLimiter};
 use super::client_name::client_name;
 use super::ready_connection::Client;
 use super::tokens::Tokens;
 use super::verifiers::{Incoming, Outgoing, Revoked, end_of, life_of, presented};
-use super::{Expiry, Presented, Reread, Shown, Token, TransportError};
+use super::{ClientIdentity, Expiry, PeerCertificate, Reload, Token, TransportError};
 
 /// The certificates of this node. Clones share them.
 #[derive(Clone)]
@@ -41,15 +41,15 @@ pub struct Tls(Arc<Shared>);
 
 struct Shared {
     section: TlsSection,
-    needs: Needs,
+    needs: Requirements,
     in_use: RwLock<Arc<Loaded>>,
-    /// What the last reading found, if those files are not in use.
+    /// What the last reload read, if those files are not in use yet.
     seen: Mutex<Option<Result<Files, String>>>,
     /// Why newer files are not in use.
     refused: Mutex<Option<String>>,
     revoked: Revoked,
     expiring: Expiring,
-    logged: Logged,
+    logged: LogLimiter,
     tokens: Option<Tokens>,
 }
 
@@ -96,7 +96,7 @@ impl Files {
     }
 }
 
-/// Certificates that fit together, ready for connections.
+/// A consistent set of certificates, with the TLS configuration of each port.
 struct Loaded {
     files: Files,
     own: Certificates,
@@ -110,12 +110,12 @@ struct Loaded {
     observers: Arc<Port>,
 }
 
-/// How a port accepts connections. It is dropped when newer files replace it.
+/// The TLS configuration of a port. It is dropped when a reload replaces it.
 pub(super) struct Port {
     pub(super) config: Arc<ServerConfig>,
-    /// The check of clients' certificates in `config`.
+    /// The client certificate verifier in `config`.
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// When its authorities for clients expire.
+    /// When the certificates of the client CAs expire.
     pub(super) authority_ends: Vec<UnixTime>,
 }
 
@@ -181,7 +181,7 @@ fn roots(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-/// Clients may show a certificate from the `trusted` authorities. Those of the nodes come first.
+/// The verifier for client certificates from the `trusted` CAs. The nodes' CA must come first.
 fn verifier(
     own: &Certificates,
     trusted: &[&Certificates],
@@ -222,7 +222,7 @@ fn verifier(
     }))
 }
 
-/// How a port presents this node.
+/// The TLS server configuration with this node's certificate.
 fn server_config(
     own: &Certificates,
     key: &PrivateKeyDer<'_>,
@@ -256,7 +256,7 @@ impl Tls {
             needs: needs(config, &section),
             revoked: Revoked::default(),
             expiring: Expiring::new(section.client_warning_days),
-            logged: Logged::default(),
+            logged: LogLimiter::default(),
             tokens,
             section,
             in_use: RwLock::new(Arc::new(loaded)),
@@ -269,18 +269,18 @@ impl Tls {
         self.0.in_use.read().clone()
     }
 
-    /// Reads the files again, and uses them for new connections if they have changed. Files may be
-    /// replaced one after the other. So they are used only after two readings have found the same,
-    /// or `at_once` if an operator asks for it.
-    pub async fn read_again(&self, at_once: bool) -> Reread {
+    /// Reloads the files, and uses them for new connections if they have changed. Files may be
+    /// replaced one after the other. So they are used only after two consecutive reads agree, or
+    /// `at_once` if an operator asks for it.
+    pub async fn read_again(&self, at_once: bool) -> Reload {
         let tls = self.clone();
         // In a thread for blocking work, because a network file system may not answer.
         let result = tokio::task::spawn_blocking(move || tls.compare(at_once))
             .await
-            .unwrap_or_else(|error| Reread::Refused(error.to_string()));
-        if result != Reread::Changing {
+            .unwrap_or_else(|error| Reload::Refused(error.to_string()));
+        if result != Reload::Changing {
             let refused = match &result {
-                Reread::Refused(why) => Some(why.clone()),
+                Reload::Refused(why) => Some(why.clone()),
                 _ => None,
             };
             *self.0.refused.lock() = refused;
@@ -288,30 +288,30 @@ impl Tls {
         result
     }
 
-    fn compare(&self, at_once: bool) -> Reread {
+    fn compare(&self, at_once: bool) -> Reload {
         let in_use = self.in_use();
         let found = Files::read(&self.0.section);
         let mut seen = self.0.seen.lock();
         if found.as_ref().is_ok_and(|files| *files == in_use.files) {
             *seen = None;
-            return Reread::Unchanged;
+            return Reload::Unchanged;
         }
         if !at_once && seen.as_ref() != Some(&found) {
             *seen = Some(found);
-            return Reread::Changing;
+            return Reload::Changing;
         }
         match found.and_then(|files| self.replacement(files, &in_use)) {
             Ok(loaded) => {
                 *seen = None;
                 *self.0.in_use.write() = Arc::new(loaded);
-                Reread::Taken
+                Reload::Taken
             }
-            Err(why) => Reread::Refused(why),
+            Err(why) => Reload::Refused(why),
         }
     }
 
     /// Checks whether files can replace those in use. Others must accept the new certificate,
-    /// unless they reject the present one too.
+    /// unless they reject the current one too.
     fn replacement(&self, files: Files, in_use: &Loaded) -> Result<Loaded, String> {
         let loaded = Loaded::new(files, &self.0.section)?;
         let objections = self.objections_to(&loaded);
@@ -348,8 +348,8 @@ impl Tls {
         self.in_use().serial_number()
     }
 
-    /// From now on, connections with other nodes refuse exactly these certificates. Returns whether
-    /// that is a change.
+    /// Replaces the set of certificates that connections with other nodes refuse. Returns whether
+    /// the set has changed.
     pub fn revoke(&self, serials: BTreeSet<SerialNumber>) -> bool {
         self.0.revoked.replace(serials)
     }
@@ -365,13 +365,12 @@ impl Tls {
             .is_some_and(|serial| self.is_revoked(&serial))
     }
 
-    /// Notes that the client with this name has called with a valid certificate.
-    pub fn note_use(&self, name: &str, certificate: &Presented, now: Millis) {
+    /// Records that the client with this name has called with a valid certificate.
+    pub fn note_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
         self.0.expiring.note(name, certificate, now);
     }
 
-    /// A message for each certificate that clients use and that expires soon, the first to expire
-    /// at the beginning.
+    /// A warning for each client certificate in use that expires soon, earliest expiry first.
     pub fn expiring_clients(&self, now: Millis) -> Vec<String> {
         self.0.expiring.warnings(now, |serial| self.is_revoked(serial))
     }
@@ -391,7 +390,7 @@ impl Tls {
         self.in_use().own.unnamed(&self.0.needs)
     }
 
-    /// When the certificates in use expire: the first of each file.
+    /// The earliest expiry in each certificate file in use.
     pub fn expiries(&self) -> Vec<Expiry> {
         let in_use = self.in_use();
         let authority = in_use.authority.as_ref();
@@ -406,8 +405,8 @@ impl Tls {
         expiries.into_iter().flatten().collect()
     }
 
-    /// A message if all authorities for clients are outside their dates. Such a file is used even
-    /// so, because the earlier one may have an authority that must no longer count.
+    /// A warning if no client CA is currently valid. Such a file is loaded anyway, because the
+    /// previous one may have a CA that must no longer be trusted.
     pub fn clients_locked_out(&self) -> Option<String> {
         let in_use = self.in_use();
         let file = in_use.client_authority.as_ref()?;
@@ -421,15 +420,15 @@ impl Tls {
         self.0.section.ca.is_some()
     }
 
-    /// The identity that the client of this call showed.
-    pub fn shown(&self, extensions: &Extensions) -> Shown {
+    /// The identity that the client of this call presented.
+    pub fn identity(&self, extensions: &Extensions) -> ClientIdentity {
         if !self.asks_for_certificates() {
-            return Shown::NotAsked;
+            return ClientIdentity::NotAsked;
         }
         match Client::certificate(extensions) {
-            None => Shown::Nothing,
-            Some(shown) => client_name(shown, self.peer_name(), self.0.section.client_name)
-                .map_or_else(Shown::Nameless, Shown::Name),
+            None => ClientIdentity::Nothing,
+            Some(identity) => client_name(identity, self.peer_name(), self.0.section.client_name)
+                .map_or_else(ClientIdentity::Nameless, ClientIdentity::Name),
         }
     }
 
@@ -456,7 +455,7 @@ impl Tls {
         }
     }
 
-    /// A message for each issuer whose authority cannot be read. A node starts even so.
+    /// A message for each issuer whose CA file cannot be read. The node starts anyway.
     pub fn unusable_issuer_files(&self) -> Vec<String> {
         self.0.tokens.iter().flat_map(Tokens::unusable_files).collect()
     }
@@ -471,7 +470,7 @@ impl Tls {
         &self.0.section.peer_name
     }
 
-    /// How a new connection is accepted.
+    /// The current TLS configuration for a port with this audience.
     pub(super) fn for_server(&self, audience: Audience) -> Arc<Port> {
         let in_use = self.in_use();
         match audience {
@@ -513,15 +512,16 @@ impl Tls {
 }
 
 /// What others expect of this node's certificate.
-fn needs(config: &Config, section: &TlsSection) -> Needs {
+fn needs(config: &Config, section: &TlsSection) -> Requirements {
     let members = &config.cluster.initial_members;
     let host = |address: &str| {
         let (host, _) = address.rsplit_once(':')?;
         Some(host.trim_matches(['[', ']']).to_owned())
     };
     let me = members.iter().filter(|member| member.id == config.node.id);
-    Needs {
-        // A node without this list joins a cluster that exists.
+    Requirements {
+        // Only a cluster with exactly one initial member has no peers. A node with none joins an
+        // existing cluster.
         peers: members.len() != 1,
         peer_name: section.peer_name.clone(),
         hosts: me.filter_map(|member| host(&member.client)).collect(),

@@ -8,9 +8,10 @@ use holdfast_types::{Caller, Millis};
 use holdfast_wire::convert::time;
 use holdfast_wire::status::{Problem, Reason};
 
-/// What a verified token says.
+/// The claims of a verified token that the node needs.
 #[derive(Debug)]
 pub struct Token {
+    /// The caller that the token identifies.
     pub caller: Caller,
     expires: Millis,
     /// Lives as long as the issuer publishes the key that has signed the token.
@@ -34,7 +35,7 @@ impl Token {
     /// Refuses the token once it has expired, or its issuer has withdrawn its key.
     pub fn check(&self, now: Millis) -> Result<(), Problem> {
         if !self.has_key() {
-            // The libraries go on with a newer token after this reason.
+            // This reason makes the client libraries retry with a newer token.
             let why = "the token has ended, because its issuer has withdrawn its key; use a new one";
             return Err(Problem::new(Reason::TokenExpired, why));
         }

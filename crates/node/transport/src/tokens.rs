@@ -1,4 +1,4 @@
-//! Finds the caller of a bearer token.
+//! Verifies bearer tokens (JWTs), and determines their callers.
 //!
 //! A call never waits here. Known tokens come from a cache, and keys are fetched in the background.
 //! The claims are checked before the signature, because only the signature is expensive.
@@ -26,8 +26,8 @@ use super::token::{Token, invalid, require_unexpired};
 
 /// Maximum number of cached tokens. Each takes less than 500 bytes.
 const KNOWN_MAX: usize = 20_000;
-/// How many wrong signatures are checked for one connection in a second. More would take the CPU
-/// time of other callers. A new connection costs its client a handshake.
+/// How many invalid signatures are checked per connection and second. More would take CPU time from
+/// other callers. A new connection costs its client a handshake.
 const WRONG_SIGNATURES_MAX: u32 = 10;
 
 /// The issuers that this node trusts, and the tokens that it has accepted.
@@ -36,12 +36,12 @@ pub(super) struct Tokens {
     known: Cache<blake3::Hash, Arc<Token>>,
 }
 
-/// The wrong signatures of one connection: when their second began, and their number.
+/// The invalid signatures of one connection: when the current second began, and their number in it.
 #[derive(Default)]
 pub(super) struct WrongSignatures(Mutex<Option<(Instant, u32)>>);
 
 impl WrongSignatures {
-    /// Adds to those of this second, and returns their number.
+    /// Adds to the count of the current second, and returns the count.
     fn add(&self, more: u32) -> u32 {
         let mut counted = self.0.lock();
         counted.take_if(|(began, _)| began.elapsed() >= Duration::from_secs(1));
@@ -117,7 +117,8 @@ impl Tokens {
         }
         let issuer = self.issuer_of(&claims)?;
         let (caller, expires) = (claims.caller(&issuer.section)?, claims.expiry(now)?);
-        // The audit log names the holder of an expired token, if its signature is right.
+        // The signature of an expired token is verified too, so that the audit log can name its
+        // holder.
         let signer = issuer_key(issuer, (text, &header), &claims, wrong);
         let key = signer.or_else(|problem| require_unexpired(expires, now).and(Err(problem)))?;
         Ok(Token::new(caller, expires, &key.trust))
@@ -142,7 +143,7 @@ impl Tokens {
         futures::future::join_all(self.issuers.iter().map(Issuer::follow)).await;
     }
 
-    /// A message for each issuer whose authority cannot be read.
+    /// A message for each issuer whose CA file cannot be read.
     pub(super) fn unusable_files(&self) -> impl Iterator<Item = String> {
         self.issuers.iter().filter_map(|Issuer { section, .. }| {
             let why = fetching::authorities(section.ca.as_ref()?).err()?;
@@ -174,7 +175,7 @@ fn issuer_key(
     }
     let signer = keys
         .into_iter()
-        .find(|key| signatures::is_right(text, header.alg, &key.public));
+        .find(|key| signatures::is_valid(text, header.alg, &key.public));
     signer.ok_or_else(|| {
         wrong.add(1);
         // The issuer may have a new key under the same ID, or under none.

@@ -8,7 +8,7 @@
 //! a caller that asked for a short deadline would get a long one. It also decodes content of any
 //! type as protobuf.
 //!
-//! Calls without gRPC have become gRPC calls before they arrive here (`super::connect_protocol`).
+//! Connect calls have been converted to gRPC before they arrive here (`super::connect_protocol`).
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -33,7 +33,7 @@ const STANDARD: [&str; 3] = [
 ];
 const DETAILS: &str = "grpc-status-details-bin";
 
-/// Puts [`TonicErrors`] around all services of a port.
+/// Wraps all services of a port in [`TonicErrors`].
 #[derive(Debug, Clone, Copy)]
 pub struct TonicErrorsLayer {
     /// Whether clients call this port. Other nodes can interpret the errors of the transport
@@ -52,7 +52,7 @@ impl<S> Layer<S> for TonicErrorsLayer {
     }
 }
 
-/// Services whose errors all have details.
+/// A service whose errors all have details.
 #[derive(Debug, Clone)]
 pub struct TonicErrors<S> {
     inner: S,
@@ -77,7 +77,7 @@ where
         if !self.public || STANDARD.iter().any(|standard| path.starts_with(standard)) {
             return self.inner.call(request).boxed();
         }
-        let limit = match headers_read(request.headers()) {
+        let limit = match check_headers(request.headers()) {
             Ok(limit) => limit,
             Err(violation) => {
                 let answer = answer(&Problem::invalid(vec![violation]));
@@ -95,14 +95,14 @@ where
                     Err(_) => return Ok(answer(&Problem::deadline(OutcomeView::Unknown))),
                 },
             };
-            answered.map(explained)
+            answered.map(with_details)
         }
         .boxed()
     }
 }
 
-/// Checks the headers. Returns the time after which the caller gets an answer in any case.
-fn headers_read(headers: &HeaderMap) -> Result<Option<std::time::Duration>, FieldViolation> {
+/// Validates the headers. Returns the time after which this layer answers the call itself.
+fn check_headers(headers: &HeaderMap) -> Result<Option<std::time::Duration>, FieldViolation> {
     let content = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes());
     let content = content.and_then(|value| value.split(|byte| *byte == b';').next());
     if !matches!(
@@ -119,7 +119,7 @@ fn headers_read(headers: &HeaderMap) -> Result<Option<std::time::Duration>, Fiel
     };
     let given = value.to_str().ok().and_then(deadline::parse_grpc_timeout);
     match given {
-        Some(given) => Ok(Some(deadline::last_word(given))),
+        Some(given) => Ok(Some(deadline::transport_timeout(given))),
         None => Err(FieldViolation::new(
             GRPC_TIMEOUT,
             "must be at most eight digits and a unit, one of H, M, S, m, u and n",
@@ -128,7 +128,7 @@ fn headers_read(headers: &HeaderMap) -> Result<Option<std::time::Duration>, Fiel
 }
 
 /// Adds details to an answer that has an error status without details.
-fn explained(response: Response<Body>) -> Response<Body> {
+fn with_details(response: Response<Body>) -> Response<Body> {
     let headers = response.headers();
     if headers.get("grpc-status").is_none_or(|code| code == "0") || headers.contains_key(DETAILS) {
         return response;
@@ -136,11 +136,11 @@ fn explained(response: Response<Body>) -> Response<Body> {
     let Some(status) = Status::from_header_map(headers) else {
         return response;
     };
-    let mut explained = Problem::from_transport(&status).to_status();
+    let mut detailed = Problem::from_transport(&status).to_status();
     // The metadata may name the supported compressions, for example.
-    *explained.metadata_mut() = status.metadata().clone();
-    counted(&explained);
-    explained.into_http()
+    *detailed.metadata_mut() = status.metadata().clone();
+    counted(&detailed);
+    detailed.into_http()
 }
 
 fn answer(problem: &Problem) -> Response<Body> {

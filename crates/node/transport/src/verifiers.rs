@@ -14,23 +14,23 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
-use super::Presented;
+use super::PeerCertificate;
 
 /// Reads the serial number and the dates of a certificate.
 ///
 /// # Errors
 /// If it cannot be read. It is then refused, because it could not be revoked.
-pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<Presented, Error> {
+pub(super) fn presented(certificate: &CertificateDer<'_>) -> Result<PeerCertificate, Error> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let millis = |time: ASN1Time| Millis(u64::try_from(time.timestamp()).unwrap_or(0) * 1_000);
-    Ok(Presented {
+    Ok(PeerCertificate {
         serial: SerialNumber::from_bytes(parsed.raw_serial()),
         valid_from: millis(parsed.validity().not_before),
         valid_until: millis(parsed.validity().not_after),
     })
 }
 
-/// The first and the last second of a certificate. One that cannot be read counts as expired.
+/// The validity period of a certificate. One that cannot be parsed counts as expired.
 pub(super) fn life_of(certificate: &CertificateDer<'_>) -> RangeInclusive<UnixTime> {
     let dates = presented(certificate).map_or([0; 2], |dates| [dates.valid_from.0, dates.valid_until.0]);
     let [first, last] = dates.map(|ms| UnixTime::since_unix_epoch(Duration::from_millis(ms)));
@@ -50,7 +50,7 @@ impl Revoked {
         self.0.read().contains(serial)
     }
 
-    /// Replaces them. Returns whether that is a change.
+    /// Replaces the set. Returns whether it has changed.
     pub(super) fn replace(&self, serials: BTreeSet<SerialNumber>) -> bool {
         let mut revoked = self.0.write();
         let is_change = *revoked != serials;
@@ -63,14 +63,16 @@ impl Revoked {
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
-    /// Checks the certificates with one of `node_names`. Such a name often is an operator, so no
-    /// authority for clients may give it.
+    /// Verifies the certificates with one of `node_names`. Such a name often has the operator role,
+    /// so no client CA may issue it.
     pub(super) of_nodes: Arc<dyn ClientCertVerifier>,
-    /// Each authority for clients alone, with its life. `inner` ignores the dates of authorities.
+    /// A verifier for each client CA, with its validity period. `inner` ignores the validity of
+    /// CAs.
     pub(super) of_clients: Vec<(RangeInclusive<UnixTime>, Arc<dyn ClientCertVerifier>)>,
     pub(super) node_names: Vec<String>,
     /// Whether each call checks the dates of its certificate (`access`). The handshake then accepts
-    /// a certificate that is only out of date, so that the error of the call can say so.
+    /// a certificate that is only outside its validity period, so that the error of the call can
+    /// say so.
     pub(super) calls_check_dates: bool,
 }
 

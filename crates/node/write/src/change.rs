@@ -1,4 +1,5 @@
-//! Changes of rows that no request about an account makes: rules, records and sweeps.
+//! Optimistic read-modify-write of rows outside accounts, such as rules and the progress of
+//! background tasks.
 //!
 //! The leader reads the rows, decides, and proposes the new rows with guards for those that it has
 //! read. If another change came first, a guard fails, and the leader decides again.
@@ -18,17 +19,18 @@ use holdfast_wire::status::Reason;
 use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
 use super::{Writer, feature_level};
 
-/// How many times a change is attempted while other requests change its rows, too.
+/// How many times a change is attempted if concurrent writes conflict with it.
 const ATTEMPTS: u32 = 5;
 
-/// The rows on which a change is decided.
+/// How fresh the rows must be on which a change is decided.
 #[derive(Debug, Clone, Copy)]
 pub enum Basis {
-    /// Those that this node has applied. A leader that was deposed without noticing may lack some
-    /// changes, but it cannot write either.
+    /// The locally applied rows. A leader that was deposed without noticing may have stale rows,
+    /// but it cannot commit either.
     Applied,
-    /// All that were acknowledged. An answer that writes nothing, such as a stale etag, needs this.
-    /// It is for the changes of callers, so a replaced cluster refuses it.
+    /// All acknowledged writes, ensured by a read barrier. A response that writes nothing, such as
+    /// a stale etag, needs this. It is meant for callers' changes, so a fenced cluster refuses to
+    /// write.
     Acknowledged(Deadline),
 }
 
@@ -40,7 +42,7 @@ pub struct Decision<T> {
 }
 
 impl<T> Decision<T> {
-    /// The rows stay as they are.
+    /// Writes nothing, and returns `value`.
     pub fn keep(value: T) -> Self {
         Decision {
             mutation: None,
@@ -49,6 +51,7 @@ impl<T> Decision<T> {
         }
     }
 
+    /// Writes `mutation`, and returns `value` once it is applied.
     pub fn write(mutation: Mutation, value: T) -> Self {
         let mutation = Some(mutation);
         Decision {
@@ -57,7 +60,7 @@ impl<T> Decision<T> {
         }
     }
 
-    /// The rows are written only if the cluster has this feature, or gets it in time.
+    /// Makes the write depend on `feature`. The feature level is raised first if necessary.
     pub fn needing(self, feature: Feature, deadline: Deadline) -> Self {
         let needed = Some((feature, deadline));
         Decision { needed, ..self }
@@ -70,12 +73,13 @@ pub struct Changed<T> {
     pub value: T,
     /// The log index at which the rows are as decided.
     pub index: u64,
+    /// Whether the last decision wrote rows.
     pub is_written: bool,
 }
 
 impl Writer {
-    /// Changes rows as `decide` says. It may be called more than once, so it must have no effects.
-    /// `what` names the rows for people. This node must lead.
+    /// Changes rows as `decide` says. `decide` runs again after a conflict, so it must have no side
+    /// effects. `what` names the rows in error messages. This node must lead.
     pub async fn change<T>(
         &self,
         what: &str,
@@ -106,7 +110,7 @@ impl Writer {
             if let Some(mutation) = mutation {
                 match proposal_outcome(propose(self, mutation, term).await)? {
                     ProposalOutcome::Applied { index: applied } => index = applied,
-                    ProposalOutcome::LookAgain => {
+                    ProposalOutcome::Conflict => {
                         reached!("change.decided-again");
                         continue;
                     }

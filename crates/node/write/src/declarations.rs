@@ -1,12 +1,12 @@
 //! Decides whether a change of a realm's rules may give a collection unique keys, sessions or an
 //! owner.
 //!
-//! All items of the collection must fit these. But a dropped collection keeps its items, and no row
-//! lists the names that a realm has used. So the leader scans the realm's inventories in one view.
-//! No caller can write to a collection that is not declared, so the result holds for as long as the
-//! rules keep their revision.
+//! All items of the collection must satisfy the new rules. But a dropped collection keeps its
+//! items, and no row lists the names that a realm has used. So the leader scans the realm's
+//! inventories in one view. No caller can write to an undeclared collection, so the result stays
+//! valid while the rules keep their revision.
 //!
-//! In a large realm, the scan outlasts a call. It then goes on, and the next call waits for it.
+//! In a large realm, the scan outlasts the call. It then continues, and the retry waits for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ type Scan = Shared<BoxFuture<'static, Result<Census, Failure>>>;
 pub(super) struct Scans(Mutex<BTreeMap<RealmNumber, (u64, Scan)>>);
 
 /// Refuses new rules that change `unique_keys`, `sessions` or the owner of a declared collection,
-/// or that do not fit the items which a dropped one has left. `realm` is that of the view.
+/// or that conflict with the items left by a dropped collection. `realm` must be read from `view`.
 pub async fn check(
     writer: &Writer,
     view: Arc<dyn View>,

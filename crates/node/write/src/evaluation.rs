@@ -1,4 +1,4 @@
-//! The evaluation of a request on the leader, and the answer that follows from it.
+//! Evaluates a request on the leader, and builds its answer.
 
 use holdfast_backup::time_text;
 use holdfast_storage::engine::EngineError;
@@ -24,16 +24,17 @@ pub(crate) const ATTEMPTS: u32 = 6;
 
 /// Why a request has no plan.
 pub(crate) enum NoPlan {
-    /// An earlier call has carried it out, with this answer.
+    /// An earlier call has executed the request, with this answer.
     Replayed(Box<Answer>),
     Rejected(Rejection),
     /// Stored rows contradict each other.
     Inconsistent(String),
 }
 
-/// The stamp after which a request is evaluated, if `last` is the newest one. The log clock stands
-/// still in an outage. The first request afterwards moves it, so that it uses nothing that has
-/// expired in the outage. Its entry has a later stamp, so the log agrees once it takes effect.
+/// The stamp at which a request is evaluated, given the newest stamp `last`. The log clock stalls
+/// during an outage. The first request afterwards advances it, so that it uses nothing that expired
+/// during the outage. Its entry has a later stamp, so the log clock agrees once the entry is
+/// applied.
 pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
     let is_behind = last.millis().plus(EXPIRY_LATE_MS_MAX) < wall;
     if is_behind && !planted!("expiry-by-stale-clock") {
@@ -43,7 +44,7 @@ pub(crate) fn current_stamp(last: Stamp, wall: Millis) -> Stamp {
     }
 }
 
-/// Evaluates the request on these rows, at this time. This has no effects.
+/// Evaluates the request on these rows, at this time. This has no side effects.
 pub(crate) fn evaluate_on(
     rows: &RowView,
     wall: Millis,
@@ -85,8 +86,8 @@ impl NoPlan {
 }
 
 /// Refuses a plan whose effects need a role that its caller lacks. Every change of an account
-/// passes here, so no method is a detour around the role of another.
-pub(crate) fn allow(
+/// passes here, so no method can bypass the role that another one requires.
+pub(crate) fn require_rights(
     shard: &Shard,
     request: &Request,
     realm: &Realm,
@@ -109,8 +110,8 @@ pub(crate) fn allow(
     })
 }
 
-/// Refuses the plan of a stopped caller. A retry of an earlier request has no plan, and so gets its
-/// result. What Holdfast does by itself has no request id, and cannot be stopped.
+/// Refuses the plan of a caller whose writes an operator has stopped. A retry of an earlier request
+/// has no plan, and so still gets its result. Internal requests have no request ID, and are exempt.
 pub(crate) fn refuse_stopped(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
     let caller = request.caller.as_str();
     if !rules.stopped.contains_key(caller)
@@ -124,16 +125,16 @@ pub(crate) fn refuse_stopped(rules: &AccessRules, request: &Request) -> Result<(
 }
 
 /// Refuses a request that adds data while the disks are nearly full.
-pub(crate) fn room_for(node: &Node, request: &Request) -> Result<(), Failure> {
+pub(crate) fn require_disk_space_for(node: &Node, request: &Request) -> Result<(), Failure> {
     match request.operation.creates() {
-        true => node.room_to_grow(),
+        true => node.require_disk_space(),
         false => Ok(()),
     }
 }
 
 /// The answer to a request whose plan is applied at `index`.
 pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done, Failure> {
-    let (revision, action, items) = parts(plan.outcome, request)?;
+    let (revision, action, items) = outcome_parts(plan.outcome, request)?;
     let account = plan.account_after.ok_or_else(|| {
         Failure::new(
             Reason::Internal,
@@ -153,7 +154,7 @@ pub(crate) fn applied(plan: Plan, request: &Request, index: u64) -> Result<Done,
 }
 
 /// The account's revision, and what an import or a transaction has done.
-fn parts(
+fn outcome_parts(
     outcome: Outcome,
     request: &Request,
 ) -> Result<(u64, Option<accounts::ImportAction>, ItemsDone), Problem> {
@@ -164,7 +165,7 @@ fn parts(
     }
 }
 
-/// The answer to a request that an earlier call carried out. Its log index is not known yet.
+/// The answer to a request that an earlier call executed. Its log index is not known yet.
 fn replayed(
     rows: &RowView,
     request: &Request,
@@ -175,7 +176,7 @@ fn replayed(
     | Outcome::Transacted { account, .. }
     | Outcome::Refused { account, .. }) = &record.outcome;
     let id = account.clone();
-    let (revision, action, items) = match parts(record.outcome, request) {
+    let (revision, action, items) = match outcome_parts(record.outcome, request) {
         Ok(parts) => parts,
         Err(refused) => return failed(refused),
     };
@@ -206,8 +207,8 @@ fn replayed(
     }))))
 }
 
-/// The failure for a rejected request. If the request id is expired or from the future, the failure
-/// includes the creation time in the id and this node's time. With these, the caller can find out
+/// The failure for a rejected request. If the request ID is expired or from the future, the failure
+/// includes the creation time in the ID and this node's time. With these, the caller can find out
 /// whether the clock of its machine is wrong.
 pub(super) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) -> Failure {
     let (Rejection::RequestIdExpired { .. } | Rejection::RequestIdFromFuture { .. }, Some(id)) =
@@ -236,8 +237,8 @@ pub(super) fn rejected(shard: &Shard, request: &Request, rejection: &Rejection) 
         .into()
 }
 
-/// The failure of a request that was evaluated too often.
-pub(crate) fn contended() -> Failure {
+/// The failure of a request that has used up its attempts because of conflicts.
+pub(crate) fn contention_error() -> Failure {
     count("contended");
     Failure::new(
         Reason::Contention,
@@ -245,7 +246,7 @@ pub(crate) fn contended() -> Failure {
     )
 }
 
-/// The outcome of an evaluation with this answer from [`applied`], for the metrics.
+/// The metric label for an answer from [`applied`].
 pub(crate) fn outcome(answer: &Answer) -> &'static str {
     match answer {
         Ok(_) => "applied",

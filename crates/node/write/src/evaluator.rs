@@ -1,9 +1,9 @@
-//! Evaluates requests without waiting for files, and keeps each evaluation for as long as it holds.
+//! Evaluates requests without blocking on the disk, and reuses each evaluation while it is valid.
 //!
-//! A request is first evaluated in its caller's task, on the applied state. That task fetches the
-//! rows that need files. Later the sequencer looks at the same request on the state that its entry
-//! will find. Usually the rows are the same, and it takes the first evaluation as it is. Otherwise
-//! it evaluates the request again, on rows that are in memory by now.
+//! A request is first evaluated in its caller's task, on the applied state. That task fetches any
+//! uncached rows. Later the sequencer validates the evaluation against the state that its entry
+//! will be applied to. Usually the rows are unchanged, and it keeps the result. Otherwise it
+//! evaluates the request again, on rows that are in memory by now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use holdfast_accounts::{ItemKey, Operation, Request, RequestKey, Right, RowKey, Versioned, View as _, kind};
 use holdfast_machine::{Mutation, State};
 use holdfast_markers::{reached, unlucky};
-use holdfast_node_base::budget::give_way;
+use holdfast_node_base::budget::yield_cpu;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
@@ -28,36 +28,36 @@ use holdfast_wire::status::Reason;
 use super::evaluation::{self, NoPlan};
 use super::jobs::Answer;
 
-/// Whether entries also carry the changes that they are made of. Every replica then checks that
+/// Whether entries also carry their individual mutations, so that every replica can verify that
 /// they were evaluated on the right rows.
 pub(super) const IS_CHECKED: bool = cfg!(any(madsim, debug_assertions));
-/// An evaluation is repeated after this long, because the times that it writes are those of its
-/// own moment.
+/// An evaluation older than this is redone, because the timestamps that it writes are outdated.
 const AGE_MS_MAX: u64 = 1_000;
 
-/// A state on which requests are evaluated.
+/// The state and the time against which requests are evaluated.
 pub(super) struct Evaluator {
     shard: Arc<Shard>,
     pub(super) term: u64,
     pub(super) wall: Millis,
     doubt: ClockDoubt,
-    /// Only entries of their own change this, and they make the sequencer's entries fail.
+    /// The recorded unconfirmed clock jumps. Only a separate log entry changes them, and such an
+    /// entry invalidates the sequencer's entries.
     recorded_doubt_ms: u64,
     applied: Arc<dyn View>,
-    /// The applied rows, under those that are proposed.
+    /// The applied rows, overlaid with the proposed ones.
     pub(super) view: Arc<ProposedView>,
     pub(super) state: State,
-    /// Whether the log clock of `state` was moved because it had fallen behind.
+    /// Whether the log clock of `state` was advanced because it had fallen behind.
     pub(super) has_moved_clock: bool,
 }
 
-/// The result of an evaluation, and what it rests on besides its rows.
+/// The result of an evaluation, and its inputs other than rows.
 pub(crate) struct Verdict {
-    moment: Moment,
+    inputs: EvaluationInputs,
     pub(super) decided: Result<Result<Change, NoPlan>, Failure>,
 }
 
-/// What a request would write, and its answer after that.
+/// The rows that a request would write, and its answer once they are applied.
 pub(super) struct Change {
     pub(super) mutation: Mutation,
     pub(super) rights: BTreeSet<Right>,
@@ -66,13 +66,13 @@ pub(super) struct Change {
     pub(super) growth: BTreeMap<Payer, Usage>,
     pub(super) protective_bytes: i64,
     pub(super) erasures: Vec<Erasure>,
-    /// The change is wrong once the log clock has reached this time.
+    /// The change is invalid once the log clock reaches this time.
     valid_until: Option<Millis>,
 }
 
-/// The rules and the time of an evaluation.
+/// The inputs of an evaluation other than rows: the term, the rules and the time.
 #[derive(Clone)]
-struct Moment {
+struct EvaluationInputs {
     term: u64,
     /// `None`: the realm could not be read.
     realm: Option<Arc<Versioned<Realm>>>,
@@ -82,9 +82,9 @@ struct Moment {
     unconfirmed_ms: u64,
 }
 
-impl Moment {
-    /// Whether an evaluation of this moment may take effect at a later one.
-    fn holds_at(&self, later: &Moment, request: &Request) -> bool {
+impl EvaluationInputs {
+    /// Whether an evaluation with these inputs is still valid under the `later` ones.
+    fn holds_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
         let is_same_realm =
             matches!((&self.realm, &later.realm), (Some(one), Some(other)) if Arc::ptr_eq(one, other));
         let is_in_time = match request.operation.has_deadline() {
@@ -100,30 +100,30 @@ impl Moment {
 }
 
 impl Verdict {
-    /// Whether it may take effect at a later moment.
-    fn holds_at(&self, later: &Moment, request: &Request) -> bool {
+    /// Whether the verdict is still valid under the `later` inputs.
+    fn holds_at(&self, later: &EvaluationInputs, request: &Request) -> bool {
         let change = self
             .decided
             .as_ref()
             .ok()
             .and_then(|decided| decided.as_ref().ok());
         let until = change.and_then(|change| change.valid_until);
-        self.moment.holds_at(later, request) && until.is_none_or(|until| later.log_clock < until)
+        self.inputs.holds_at(later, request) && until.is_none_or(|until| later.log_clock < until)
     }
 }
 
 /// The reading for a request that was not evaluated yet.
 pub(super) fn reading_for(request: &Request) -> Reading<Verdict> {
     Reading::new(match &request.operation {
-        // These read many rows of one family, which are then fetched together.
+        // These read many rows of one column family, which are then fetched together.
         Operation::Tidy(_) | Operation::Expire(_) | Operation::ExpireSession { .. } => Likely::Absent,
         other if other.transaction().is_some() || other.creates() => Likely::Absent,
         _ => Likely::Present,
     })
 }
 
-/// The item of a request, if it is only about one item of the realm.
-fn item_of_realm<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemPlace> {
+/// The item that a request addresses, if it addresses exactly one realm-owned item.
+fn realm_owned_item<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemPlace> {
     let by_key = request.operation.transaction().filter(|one| one.by_key)?;
     let [step] = &by_key.steps[..] else { return None };
     let rules = realm.config.collections.get(&step.place.collection)?;
@@ -134,14 +134,15 @@ fn item_of_realm<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemPlac
 type Rules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
 impl Evaluator {
-    /// The applied state, under the rows of the entries in progress. `tip` is the state after them.
+    /// The applied state, overlaid with the entries in flight. `tip` is the state after those
+    /// entries.
     pub(super) fn new(
         shard: &Arc<Shard>,
         term: u64,
         in_progress: Vec<Arc<Written>>,
         tip: Option<State>,
     ) -> Result<Self, Failure> {
-        // Taken now, so it includes every entry that is no longer in progress.
+        // Taken now, so it includes every entry that is no longer in flight.
         let applied = shard.group.view();
         let mut evaluator = Evaluator {
             shard: shard.clone(),
@@ -158,7 +159,7 @@ impl Evaluator {
         Ok(evaluator)
     }
 
-    /// Makes the present the time of the next evaluations.
+    /// Reads the current time, for the following evaluations.
     pub(super) fn read_clock(&mut self) {
         (self.wall, self.doubt) = self.shard.doubt(self.state.stamp, self.recorded_doubt_ms);
         let stamp = evaluation::current_stamp(self.state.stamp, self.wall);
@@ -169,8 +170,8 @@ impl Evaluator {
     /// Evaluates the requests that have no verdict, on the rows that are in memory.
     pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<Verdict>]) {
         for (request, reading) in requests.iter().zip(readings) {
-            give_way();
-            if !self.read_for_the_realm(request, reading) && !self.misses_login_rows(request, reading) {
+            yield_cpu();
+            if !self.prefetch_realm_items(request, reading) && !self.misses_login_rows(request, reading) {
                 reading.compute(&self.applied, |rows| {
                     self.evaluate(request, self.rules(request.realm), rows)
                 });
@@ -178,10 +179,11 @@ impl Evaluator {
         }
     }
 
-    /// Only reads the rows of a request for one item of the realm, or of a step of their expiry.
-    /// These all change one inventory, so the sequencer would evaluate them again. Returns whether
-    /// it has read the rows. Otherwise the evaluation follows, and reports any error.
-    fn read_for_the_realm(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
+    /// Prefetches the rows of a request that writes one realm-owned item or expires such items,
+    /// without evaluating it. All these requests change the same inventory row, so the sequencer
+    /// would evaluate them again anyway. Returns `false` if the request must be evaluated normally,
+    /// which also reports any read error.
+    fn prefetch_realm_items(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
         let expired = match &request.operation {
             Operation::Expire(step) => &step.entries[..],
             other if other.transaction().is_some_and(|one| one.by_key) => &[],
@@ -190,7 +192,7 @@ impl Evaluator {
         let Ok((realm, _)) = self.rules(request.realm) else {
             return false;
         };
-        let single = item_of_realm(request, &realm.value);
+        let single = realm_owned_item(request, &realm.value);
         if single.is_none() && expired.is_empty() {
             return false;
         }
@@ -202,8 +204,8 @@ impl Evaluator {
         })
     }
 
-    /// Asks for all rows of a login at once, unless the reading has begun. Returns whether some
-    /// need a file. An evaluation would stop at the first of them, and so take a fetch for each.
+    /// Requests all rows of a login at once, unless the reading has begun. Returns whether any is
+    /// uncached. An evaluation would stop at each uncached row, and so fetch them one by one.
     fn misses_login_rows(&self, request: &Request, reading: &mut Reading<Verdict>) -> bool {
         let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
             return false;
@@ -237,7 +239,7 @@ impl Evaluator {
         }
     }
 
-    /// Waits for the rows that need files. Returns whether there were any.
+    /// Fetches the uncached rows from disk. Returns whether there were any.
     pub(super) async fn fetch(&self, readings: &mut [Reading<Verdict>]) -> Result<bool, Failure> {
         let has_guesses = readings.iter().any(Reading::has_guesses);
         let fetched = reading::fetch(&*self.applied, readings).await;
@@ -245,15 +247,19 @@ impl Evaluator {
         Ok(has_guesses)
     }
 
-    /// Makes the reading of a request hold for this state. It then has a verdict, unless some of
-    /// its rows must be fetched.
-    pub(super) fn renew(&self, request: &Request, reading: &mut Reading<Verdict>) -> Result<(), Failure> {
+    /// Revalidates a request's reading against this state, and evaluates it again if needed. It
+    /// then has a verdict, unless some of its rows must be fetched.
+    pub(super) fn revalidate(
+        &self,
+        request: &Request,
+        reading: &mut Reading<Verdict>,
+    ) -> Result<(), Failure> {
         let moved = reading.move_to(&*self.view);
         moved.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
         let rules = self.rules(request.realm);
-        let moment = self.moment(&rules);
+        let inputs = self.inputs(&rules);
         reading.drop_result_if(|early| {
-            !early.holds_at(&moment, request) || unlucky!("write.early-evaluation-dropped")
+            !early.holds_at(&inputs, request) || unlucky!("write.early-evaluation-dropped")
         });
         reading.compute(&(self.view.clone() as Arc<dyn View>), |rows| {
             reached!("sequencer.evaluates-itself");
@@ -262,9 +268,9 @@ impl Evaluator {
         Ok(())
     }
 
-    fn moment(&self, rules: &Result<Rules, Failure>) -> Moment {
+    fn inputs(&self, rules: &Result<Rules, Failure>) -> EvaluationInputs {
         let log_clock = self.state.stamp.millis();
-        Moment {
+        EvaluationInputs {
             term: self.term,
             realm: rules.as_ref().ok().map(|(realm, _)| realm.clone()),
             feature_level: self.state.feature_level,
@@ -275,10 +281,10 @@ impl Evaluator {
     }
 
     fn evaluate(&self, request: &Request, rules: Result<Rules, Failure>, rows: Arc<dyn View>) -> Verdict {
-        let moment = self.moment(&rules);
+        let inputs = self.inputs(&rules);
         let decide = || {
             let (realm, inhabited) = rules?;
-            // Deadlines and erasures in a deleted realm still take effect, until its purge begins.
+            // Expiry and erasures still run in a deleted realm, until its purge begins.
             if (request.request_id.is_some() && !request.operation.erases())
                 || realms::is_purged(&realm.value)
             {
@@ -289,13 +295,13 @@ impl Evaluator {
             let decided = self.decide(request, &rows, realm);
             decided.map_err(|error| self.shard.stop_on_unreadable_row(&error))
         };
-        // A request that makes the evaluation panic must not stop the node: its caller would repeat
+        // A request that makes the evaluation panic must not stop the node: its caller would retry
         // it at the next leader.
         let decided = catch_unwind(AssertUnwindSafe(decide)).unwrap_or_else(|_| {
             let why = "the request could not be evaluated; this is a bug in Holdfast, please report it";
             Err(Failure::new(Reason::Internal, why))
         });
-        Verdict { moment, decided }
+        Verdict { inputs, decided }
     }
 
     fn decide(
@@ -310,7 +316,8 @@ impl Evaluator {
                 Err(no_plan) => return Ok(Err(no_plan)),
             };
         let encode = if IS_CHECKED { encode_plan } else { encode_changes };
-        // The sequencer adds to these rows. It finds them in memory, because they are read here.
+        // Prefetches the usage rows, so that the sequencer finds them in memory when it updates
+        // them.
         for payer in plan.growth.keys() {
             self.view
                 .get(Family::Meta, &schema::usage::key(request.realm, payer))?;
@@ -330,7 +337,7 @@ impl Evaluator {
         }))
     }
 
-    /// A realm, as it will be.
+    /// The realm, including changes that are proposed but not yet applied.
     fn rules(&self, number: RealmNumber) -> Result<Rules, Failure> {
         let shard = &*self.shard;
         let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
@@ -338,8 +345,8 @@ impl Evaluator {
             .view
             .proposed(Family::Meta, &schema::realm::key(number))
             .is_some();
-        // What is only proposed may be lost. So it must not get into anything that outlives the
-        // chain: the cache of realms, and the knowledge that a realm has had an account.
+        // A proposed change may never commit. So it must not reach state that outlives the chain:
+        // the realm cache, and the flag that a realm has had an account.
         let realm = if is_changed {
             let realm = schema::realm::read(&*self.view, number).map_err(unreadable)?;
             realm.map(Arc::new)

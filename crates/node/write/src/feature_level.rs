@@ -9,7 +9,8 @@
 //! - all members have run the new release for `automation.finalize_upgrade_after_s` without a
 //!   restart, or
 //! - the cluster was created with this level. Then there is no earlier release to go back to. Such
-//!   a cluster has the level from the start, unless a founder was missing.
+//!   a cluster has the level from the start, unless one of its initial members was unreachable at
+//!   the bootstrap.
 //!
 //! Until then, the upgrade can be undone. Afterwards a release that is too old for the level does
 //! not open the data. Only release 0.1.0 does not check that.
@@ -32,13 +33,13 @@ use crate::proposal::{ProposalOutcome, proposal_outcome};
 use crate::{Writer, proposal};
 
 /// How long a request waits for reports of members. Each member is asked every two seconds.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REPORT_WAIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
 /// An upgrade becomes final only if each member has reported within this time. A member that is
 /// down may be about to go back to the earlier release.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
-/// How long the leader tries to raise the level by itself, before it tries again.
-const RAISE: Duration = Duration::from_secs(10);
+/// The timeout of one automatic attempt to raise the level.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What each other member has last reported about its release.
 #[derive(Debug, Default)]
@@ -54,7 +55,7 @@ struct Report {
 }
 
 impl Reported {
-    /// Keeps what a member has reported.
+    /// Stores a member's report.
     pub fn keep(&self, node: NodeId, report: &ReportReply) {
         let report = Report {
             level: report.feature_level_max,
@@ -83,8 +84,8 @@ pub async fn ensure(writer: &Writer, feature: Feature, deadline: Deadline) -> Re
     Box::pin(raise(&writer.shard, level, deadline)).await
 }
 
-/// Whether the cluster has this feature, or gets it as soon as something needs it. While an
-/// upgrade can be undone, it does not get a level that the earlier release does not support.
+/// Whether the cluster has this feature, or gets it on first use. Until an upgrade is finalized,
+/// the cluster gets no level that the previous release lacks.
 pub fn is_available(shard: &Shard, feature: Feature) -> bool {
     shard.has(feature) || created_with(shard).is_ok_and(|created| feature.is_in(created))
 }
@@ -100,7 +101,8 @@ pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadli
     require_created_with(shard, feature)
 }
 
-/// Until it is founded, a new cluster looks like one of the first release.
+/// Fails unless the cluster was created with this feature. Before the bootstrap is complete, a new
+/// cluster looks like one of the first release, so that case gets its own error.
 fn require_created_with(shard: &Shard, feature: Feature) -> Result<(), Failure> {
     if !realms::is_founded(shard, &*shard.group.view())? {
         return Err(realms::not_founded());
@@ -109,8 +111,8 @@ fn require_created_with(shard: &Shard, feature: Feature) -> Result<(), Failure> 
     is_final.then_some(()).ok_or_else(not_final)
 }
 
-/// Finishes an upgrade: raises the cluster's level to the one of this release, and returns it. This
-/// node must lead.
+/// Finalizes an upgrade: raises the cluster's level to the one of this release, and returns it.
+/// This node must lead.
 pub async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failure> {
     let level = writer.shard.group.state().feature_level;
     if level >= FEATURE_LEVEL {
@@ -121,18 +123,18 @@ pub async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failur
     Ok(FEATURE_LEVEL)
 }
 
-/// Raises the cluster's level to the one of this release if an upgrade has lasted long enough, or
-/// if there was none and a founder was missing until now. A duty of the leader.
+/// Raises the cluster's level to that of this release once an upgrade has run long enough, or once
+/// an initial member that missed the bootstrap has reported. The leader calls this periodically.
 pub async fn finalize_in_time(writer: &Writer) -> Result<(), Failure> {
     let is_due = match pending(writer) {
         Some(pending) => pending.left == Some(Duration::ZERO),
         None => {
             let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
-            !is_final && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
+            !is_final && members_lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty()
         }
     };
     if is_due {
-        raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE)).await?;
+        raise(&writer.shard, FEATURE_LEVEL, Deadline::after(RAISE_TIMEOUT)).await?;
     }
     Ok(())
 }
@@ -142,19 +144,19 @@ pub async fn finalize_in_time(writer: &Writer) -> Result<(), Failure> {
 pub struct Pending {
     /// The feature level that the cluster gets when the upgrade is final.
     pub level: u32,
-    /// The time until the upgrade becomes final by itself. `None`: some members do not run the new
-    /// release or have not reported lately, or only an operator may finish the upgrade.
+    /// The time until the upgrade is finalized automatically. `None`: some members do not run the
+    /// new release or have not reported lately, or only an operator may finalize the upgrade.
     pub left: Option<Duration>,
 }
 
-/// The upgrade that can still be undone, as far as this node knows as the leader.
+/// The upgrade that can still be undone, if any. Only the leader has the reports to tell.
 pub fn pending(writer: &Writer) -> Option<Pending> {
     let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
     if is_final || created_with(&writer.shard).ok()? >= FEATURE_LEVEL {
         return None;
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
-    let is_possible = !wait.is_zero() && lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
+    let is_possible = !wait.is_zero() && members_lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
     Some(Pending {
         level: FEATURE_LEVEL,
         left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
@@ -184,18 +186,19 @@ async fn supported_by_all(
     deadline: Deadline,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let give_up = deadline.at_most(PATIENCE);
+    let give_up = deadline.at_most(REPORT_WAIT);
     loop {
-        let lacking = lacking(writer, level, age_max);
+        let lacking = members_lacking(writer, level, age_max);
         if lacking.is_empty() {
             return Ok(());
         }
-        // Earlier reports do not count against members, which may have been upgraded since.
+        // Only a fresh report proves that a member is too old. It may have been upgraded since the
+        // last.
         let is_certain = lacking.values().flatten().any(|report| report.at > began);
         if is_certain || give_up.left() < PAUSE {
-            return Err(unfinished(&lacking));
+            return Err(unfinished_error(&lacking));
         }
-        // Asks them sooner than usual.
+        // Triggers an early round of reports.
         writer.shard.group.doubt();
         tokio::time::sleep(PAUSE).await;
     }
@@ -203,7 +206,7 @@ async fn supported_by_all(
 
 /// The other members that do not support this level, with their last reports. `None`: they have not
 /// reported to this node within `age_max`.
-fn lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
+fn members_lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, Option<Report>> {
     let others = writer.shard.group.members().into_keys();
     others
         .filter(|node| *node != writer.node.id())
@@ -215,7 +218,7 @@ fn lacking(writer: &Writer, level: u32, age_max: Duration) -> BTreeMap<NodeId, O
         .collect()
 }
 
-fn unfinished(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
+fn unfinished_error(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
     let old = lacking.iter().filter(|(_, report)| report.is_some());
     let old: Vec<String> = old.map(|(node, _)| node.to_string()).collect();
     let all: Vec<String> = lacking.keys().map(ToString::to_string).collect();
@@ -225,7 +228,7 @@ fn unfinished(lacking: &BTreeMap<NodeId, Option<Report>>) -> Failure {
              then try again",
             all.join(", ")
         );
-        Problem::new(Reason::UpgradeUnfinished, message).retry_after(PATIENCE)
+        Problem::new(Reason::UpgradeUnfinished, message).retry_after(REPORT_WAIT)
     } else {
         let message = format!(
             "members {} run a release that does not support this; finish the upgrade, then try again",
@@ -257,7 +260,7 @@ pub async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), 
             );
             Ok(())
         }
-        ProposalOutcome::LookAgain => Err(Failure::new(
+        ProposalOutcome::Conflict => Err(Failure::new(
             Reason::Contention,
             "the shard changed while its feature level was being raised",
         )),

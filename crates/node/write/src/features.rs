@@ -1,4 +1,4 @@
-//! The newest [`Feature`] that an operation or the rules of a realm need.
+//! Determines the newest [`Feature`] that an operation or a realm's rules need.
 
 use holdfast_accounts::{
     IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition, ItemStep, Lifecycle,
@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
 };
 
-/// The newest of the features that are used.
+/// The newest feature whose flag is true.
 pub fn newest<const N: usize>(features: [(bool, Feature); N]) -> Feature {
     let used = features.into_iter().filter(|(is_used, _)| *is_used);
     used.fold(Feature::Accounts, |newest, (_, feature)| newest.max(feature))
@@ -42,7 +42,7 @@ pub fn of_operation(operation: &Operation) -> Feature {
         Operation::Update(update) => newest([(!update.restriction_terms.is_empty(), Feature::Lifecycle)]),
         Operation::Delete { .. } | Operation::Undelete { .. } | Operation::Purge { .. } => Feature::Accounts,
         Operation::ChangeIdentifiers(change) => {
-            // A leader of release 0.1.0 would take a retry of a move for an invalid request.
+            // A leader of release 0.1.0 would reject the retry of an identifier move as invalid.
             let moves = |change: &IdentifierChange| matches!(change, IdentifierChange::Move { .. });
             newest([(change.changes.iter().any(moves), Feature::IdentifierLife)])
         }
@@ -109,8 +109,9 @@ fn of_use(what: Use) -> Feature {
     }
 }
 
-/// Earlier releases could not read the record of some transactions, or recognise their retries. A
-/// step in a collection of the realm needs no more than that collection does.
+/// The feature that a transaction needs. Earlier releases cannot read the request records of some
+/// transactions, or recognise their retries. A step in a realm-owned collection needs no newer
+/// feature than the collection itself.
 fn of_transaction(transaction: &Transaction) -> Feature {
     let of_step = |step: &ItemStep| {
         let compares_value = matches!(step.condition, ItemCondition::Value(_));
@@ -140,7 +141,7 @@ fn of_transaction(transaction: &Transaction) -> Feature {
 }
 
 /// What all members must support before these rules are proposed. Earlier releases would drop the
-/// newer ones.
+/// fields that they do not know.
 #[rustfmt::skip]
 pub fn of_rules(config: &RealmConfig) -> Feature {
     let (unset, collections) = (RealmConfig::default(), || config.collections.values());

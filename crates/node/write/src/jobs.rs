@@ -1,4 +1,4 @@
-//! Requests on their way to an answer, through the sequencer.
+//! The units of work in the sequencer's queue, and their answers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -18,25 +18,26 @@ use holdfast_types::{Account, Item, RealmNumber};
 use holdfast_wire::status::OutcomeView;
 use tokio::sync::oneshot;
 
-use crate::preparation::Early;
+use crate::preparation::Speculation;
 
 /// The result of a request.
 #[derive(Debug, Clone)]
 pub struct Done {
-    /// The account as it is now. If an earlier call carried out the same request, the account may
-    /// have changed since. If only items have changed, it may lack its personal data.
+    /// The account as it is now. If an earlier call executed the same request, the account may have
+    /// changed since. If only items have changed, it may lack its personal data.
     pub account: Account,
     /// The account's revision after the change of this request.
     pub revision: u64,
     /// What an import did with its item. `None` for other requests, and for items that an older
     /// release imported.
     pub action: Option<ImportAction>,
-    /// How many of that item's credentials were left out. A record of the request does not say.
+    /// How many of the imported item's credentials were ignored. 0 for a replayed request.
     pub credentials_ignored: u32,
     /// What a transaction did with items.
     pub items: ItemsDone,
+    /// The items that the transaction read and deleted with `take`.
     pub taken: Vec<(ItemKey, Item)>,
-    /// The realm.
+    /// The realm that the request was executed in.
     pub realm: RealmNumber,
     /// A log index at or after the entry of this change.
     pub index: u64,
@@ -46,26 +47,26 @@ pub struct Done {
 pub type Answer = Result<Done, Failure>;
 
 /// Requests that arrived together and wait for their answers. If the job is dropped, its caller
-/// learns that the node stops.
+/// learns that the node is stopping.
 pub(crate) struct Job {
     /// They become a part of the same log entry, in this order.
     pub(crate) requests: Vec<Request>,
-    pub(crate) early: Early,
+    pub(crate) early: Speculation,
     pub(crate) deadline: Deadline,
     pub(crate) progress: Arc<Progress>,
     /// The timeline of the call that they belong to.
     pub(crate) timeline: Timeline,
-    /// How often they were evaluated in vain.
+    /// How many evaluations were discarded because their entry had no effect.
     pub(crate) attempts: u32,
     /// Receives an answer to each request, in their order.
     pub(crate) answers: oneshot::Sender<Vec<Answer>>,
     /// Held until the work has ended, even if the caller stops waiting.
     pub(crate) _permit: Option<Arc<Permit>>,
-    /// Makes a stop of the node wait for this job.
+    /// Makes a shutdown wait for this job.
     pub(crate) _running: TaskGuard,
 }
 
-/// Whether these are the requests of an import, or the cluster's own.
+/// Whether these are import items or internal requests, which no interactive client waits for.
 pub(super) fn is_bulk(requests: &[Request]) -> bool {
     requests
         .first()
@@ -85,7 +86,7 @@ impl Job {
         drop(self.answers.send(answers));
     }
 
-    /// Gives answers that rest on the log up to `index`.
+    /// Sends answers that reflect the log up to `index`.
     pub(crate) fn finish_at(self, index: u64, answers: Vec<Answer>) {
         let at_index = |answer: Answer| answer.map(|done| Done { index, ..done });
         self.finish(answers.into_iter().map(at_index).collect());
@@ -98,8 +99,8 @@ impl Job {
     }
 }
 
-/// A mutation that belongs to no request and waits for its place in the log.
-pub(crate) struct Rows {
+/// A mutation that belongs to no request, queued for the sequencer.
+pub(crate) struct RawMutation {
     pub(crate) mutation: Mutation,
     /// The check of its guards.
     pub(crate) guards: Reading<Result<Option<u32>, String>>,
@@ -108,10 +109,10 @@ pub(crate) struct Rows {
     pub(crate) answer: oneshot::Sender<Result<Committed, ProposeError>>,
 }
 
-impl Rows {
-    /// The position of the first guard that does not hold. Fails if a row cannot be read.
+impl RawMutation {
+    /// The index of the first guard that does not hold. Fails if a row cannot be read.
     pub(crate) fn failed_guard(mutation: &Mutation, view: Arc<dyn View>) -> Result<Option<u32>, String> {
-        // All rows are read, so that those which need files are fetched together.
+        // No early return: reading all guards lets their uncached rows be fetched together.
         let mut failed = None;
         for (at, guard) in (0..).zip(&mutation.guards) {
             let value = view.get(guard.family, &guard.key);
@@ -128,7 +129,7 @@ impl Rows {
     }
 }
 
-/// How far a job has come. The task that works on it and the waiting caller share this.
+/// Whether a job was proposed or abandoned. The worker and the waiting caller share this.
 #[derive(Debug, Default)]
 pub(crate) struct Progress(AtomicU8);
 
@@ -137,23 +138,23 @@ const PROPOSED: u8 = 1;
 const ABANDONED: u8 = 2;
 
 impl Progress {
-    /// Called when the task is about to propose. False: the caller has left and was told that
-    /// nothing happened.
+    /// Marks the job as proposed. `false`: the caller has given up and was told that nothing
+    /// happened.
     pub(crate) fn propose(&self) -> bool {
         self.0
             .compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
     }
 
-    /// Called when there was no proposal, or it certainly had no effect. A job that was abandoned
-    /// before remains so.
+    /// Marks the job as waiting again, because it was not proposed or certainly had no effect. An
+    /// abandoned job stays abandoned.
     pub(crate) fn undo(&self) {
         let _ = self
             .0
             .compare_exchange(PROPOSED, WAITING, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Called when the caller leaves. Returns what the caller may be told about the outcome.
+    /// Marks the job as abandoned by its caller. Returns the outcome that the caller may be told.
     pub(crate) fn abandon(&self) -> OutcomeView {
         match self
             .0

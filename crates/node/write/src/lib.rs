@@ -1,23 +1,22 @@
-//! The write path: how the leader carries out a request and acknowledges it.
+//! The write path: how the leader executes a request and acknowledges it.
 //!
 //! After their `preparation`, which reads their rows and evaluates them, requests wait in the
-//! `queue` for the `sequencer`. It turns many of them into one log entry.
-//! Until an upgrade from 0.1.0 is final, they take the path in `level1`. On both paths:
+//! `queue` for the `sequencer`. It turns many of them into one log entry. Until an upgrade from
+//! 0.1.0 is finalized, they take the path in `level1`. On both paths:
 //!
 //! - Evaluation begins only while this node leads and has passed a read barrier of its own term
 //!   ([`Leadership::ready`](holdfast_consensus::Leadership)). The proposal is pinned to that term.
 //! - Each attempt first reads the request's record (in `accounts::evaluate`). So if an earlier
-//!   attempt took effect and its outcome was lost, the request is not carried out again.
-//! - An answer that changes nothing (a recorded outcome or a rejection) is a read: a quorum has to
+//!   attempt took effect and its outcome was lost, the request is not executed twice.
+//! - A response that writes nothing (a recorded outcome or a rejection) is a read: a quorum has to
 //!   confirm that this node still leads.
 //! - A caller that stops waiting is told whether a proposal had been made by then. The work
 //!   continues.
 //!
 //! Rows that belong to no account, such as a realm's rules, are changed with [`Writer::change`].
-//! `feature_level` makes sure that all members can read what is written. `features` says what that
-//! needs.
+//! `feature_level` makes sure that all members can read what is written. `features` says which
+//! level each operation needs.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the other layers of a node use this crate")]
 
 pub mod change;
 pub mod declarations;
@@ -56,11 +55,13 @@ pub use self::jobs::{Answer, Done};
 use self::jobs::{Job, Progress};
 use self::level1::latches::Latches;
 use self::preparation::RowMemory;
-use self::queue::{Queue, Waiting};
+use self::queue::{Queue, QueueItem};
 
-/// What changes the shard while this node leads it.
+/// The write path of the shard. It is active while this node leads.
 pub struct Writer {
+    /// The process that hosts the shard.
     pub node: Arc<Node>,
+    /// The replica that the writes go to.
     pub shard: Arc<Shard>,
     /// The feature levels that the other members support.
     pub reported_levels: Reported,
@@ -72,6 +73,7 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// An idle writer. [`sequencer::run`] must be spawned to process its queue.
     pub fn new(shard: &Arc<Shard>) -> Self {
         Writer {
             node: shard.node.clone(),
@@ -90,20 +92,20 @@ impl Writer {
         self.items_written.load(Ordering::Relaxed)
     }
 
-    /// Runs `propose` while the sequencer has no entry in progress. A log entry of its own changes
-    /// the state, so it would make those entries fail.
+    /// Runs `propose` while the sequencer has no entry in flight. A separate log entry changes the
+    /// state digest, so it would invalidate those entries.
     pub async fn between_entries<T>(&self, propose: impl Future<Output = T>) -> T {
         let _paused = self.queue.pause().await;
         propose.await
     }
 
-    /// Number of changes that wait for their turn.
+    /// The number of writes that wait to be evaluated or proposed.
     pub fn waiting(&self) -> usize {
         self.latches.waiting() + self.queue.waiting()
     }
 }
 
-/// Carries out one request, as [`run_all`] does.
+/// Executes one request, as [`run_all`] does.
 pub async fn run(
     writer: &Arc<Writer>,
     request: Request,
@@ -114,10 +116,10 @@ pub async fn run(
     answers.pop().expect("each request has an answer")
 }
 
-/// Carries out requests on this node, which must lead. Returns an answer to each. `permit` is held
-/// until the work has ended, even if the caller stops waiting. The requests are evaluated at once,
-/// but have no effect before their `turn` has come. Calls overtake each other while they wait for
-/// the disk, so a turn that is to keep an order must wait for the answers of the call before.
+/// Executes requests on this node, which must lead, and returns an answer for each. `permit` is
+/// held until the work has ended, even if the caller stops waiting. The requests are evaluated
+/// immediately, but are queued only once `turn` completes. Calls can overtake each other while they
+/// wait for the disk. To keep an order, `turn` must wait for the answers of the previous call.
 ///
 /// Above feature level 1, they take effect in their order and in one log entry. If the records are
 /// so large that the entry has no room for all of them, the last requests have no effect and fail
@@ -142,7 +144,7 @@ pub async fn run_all(
     sequence(writer, requests, deadline, permit, turn).await
 }
 
-/// Has the sequencer carry out requests, as one job.
+/// Submits the requests to the sequencer as one job, and waits for their answers.
 async fn sequence(
     writer: &Arc<Writer>,
     requests: Vec<Request>,
@@ -156,7 +158,7 @@ async fn sequence(
     let items = transactions
         .flat_map(Transaction::all_steps)
         .filter(|step| step.writes());
-    // A slide makes work for expiry, too.
+    // Extending a sliding lifetime also creates work for the expiry task.
     let slides = requests.iter().filter(|request| request.operation.slides());
     writer
         .items_written
@@ -175,7 +177,7 @@ async fn sequence(
     let (sender, answers) = oneshot::channel();
     stages::enter(Stage::Latch);
     turn.await;
-    writer.queue.push(Waiting::Job(Box::new(Job {
+    writer.queue.push(QueueItem::Job(Box::new(Job {
         requests,
         early,
         deadline,
@@ -186,14 +188,14 @@ async fn sequence(
         _permit: permit,
         _running: writer.node.tasks.enter(),
     })));
-    let answers = answered(answers, &progress, deadline).await;
+    let answers = wait_for_answer(answers, &progress, deadline).await;
     count();
     answers
 }
 
 /// Waits until the work is done, but not beyond the deadline. In that case, the failure says
 /// whether a proposal had been made by then.
-async fn answered<T>(
+async fn wait_for_answer<T>(
     answer: oneshot::Receiver<T>,
     progress: &Progress,
     deadline: Deadline,

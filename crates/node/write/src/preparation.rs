@@ -1,5 +1,5 @@
-//! All that may wait for a file happens here, outside the sequencer: before an item enters the
-//! queue, and when the sequencer has set it aside.
+//! Does the sequencer's disk reads for it: before a job is queued, and after the sequencer has
+//! deferred the job because a row was not in memory.
 
 use std::sync::Arc;
 
@@ -14,35 +14,35 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Writer;
 use super::evaluator::{Evaluator, Verdict, reading_for};
-use super::jobs::{Rows, is_bulk};
+use super::jobs::{RawMutation, is_bulk};
 use super::proposal::leading;
-use super::queue::Waiting;
+use super::queue::QueueItem;
 
-/// The rows that waiting requests have read may have this many bytes together. Their verdicts take
-/// up to twice as much.
+/// The memory limit for the rows held by all queued requests. Their verdicts take up to twice as
+/// much.
 const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Number of jobs that may fetch rows beyond that limit.
-const EXCEPTIONS_MAX: usize = 8;
+/// How many jobs may exceed that memory limit at a time.
+const OVER_LIMIT_JOBS_MAX: usize = 8;
 
-/// Limits the rows that waiting requests keep. A small request may read a record of a MiB, so the
-/// permits of calls do not.
+/// Limits the memory for rows held by queued requests. Admission does not cover it, because a small
+/// request may read a record of a MiB.
 pub(super) struct RowMemory {
     bytes: Arc<Semaphore>,
-    exceptions: Arc<Semaphore>,
+    over_limit_jobs: Arc<Semaphore>,
 }
 
 impl RowMemory {
     pub(super) fn new() -> Self {
         RowMemory {
             bytes: Arc::new(Semaphore::new(ROW_BYTES_MAX)),
-            exceptions: Arc::new(Semaphore::new(EXCEPTIONS_MAX)),
+            over_limit_jobs: Arc::new(Semaphore::new(OVER_LIMIT_JOBS_MAX)),
         }
     }
 }
 
-/// The evaluations of a job's requests, in their order.
+/// The speculative evaluations of a job's requests, in request order.
 #[derive(Default)]
-pub(crate) struct Early {
+pub(crate) struct Speculation {
     pub(super) readings: Vec<Reading<Verdict>>,
     memory: Vec<OwnedSemaphorePermit>,
     /// Whether rows were dropped, because there was no memory for them.
@@ -50,15 +50,15 @@ pub(crate) struct Early {
 }
 
 /// Evaluates requests on the applied state. If there is no memory for their rows, the rest is left
-/// to the sequencer. Bulk work is evaluated on its own threads.
+/// to the sequencer. Bulk work is evaluated on the bulk threads.
 pub(super) async fn evaluate(
     writer: &Writer,
     mut requests: Vec<Request>,
-) -> Result<(Vec<Request>, Early), Failure> {
+) -> Result<(Vec<Request>, Speculation), Failure> {
     stages::enter(Stage::Evaluate);
-    let mut early = Early {
+    let mut early = Speculation {
         readings: requests.iter().map(reading_for).collect(),
-        ..Early::default()
+        ..Speculation::default()
     };
     let (budget, is_bulk) = (&writer.node.budget, is_bulk(&requests));
     for from in (0..requests.len()).step_by(TOGETHER) {
@@ -66,7 +66,7 @@ pub(super) async fn evaluate(
         let mut evaluator = Evaluator::new(&writer.shard, leading(&writer.shard)?, Vec::new(), None)?;
         loop {
             let mut state = (evaluator, requests, early);
-            let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, Early)| {
+            let compute = move |(evaluator, requests, early): &mut (Evaluator, Vec<Request>, Speculation)| {
                 evaluator.compute(&requests[from..to], &mut early.readings[from..to]);
             };
             if is_bulk {
@@ -96,17 +96,17 @@ pub(super) async fn evaluate(
     Ok((requests, early))
 }
 
-/// Reads the rows that a mutation guards, and puts it into the queue.
-pub(super) async fn enqueue(writer: &Writer, mut rows: Box<Rows>) {
+/// Prefetches the rows that a mutation guards, then queues the mutation.
+pub(super) async fn enqueue(writer: &Writer, mut rows: Box<RawMutation>) {
     let view = writer.shard.group.view();
-    let Rows { mutation, guards, .. } = &mut *rows;
-    let check = |_, view| Rows::failed_guard(mutation, view);
+    let RawMutation { mutation, guards, .. } = &mut *rows;
+    let check = |_, view| RawMutation::failed_guard(mutation, view);
     let read = match guards.move_to(&*view) {
         Ok(()) => reading::complete(&view, std::slice::from_mut(guards), check).await,
         Err(error) => Err(error),
     };
     match read {
-        Ok(()) => writer.queue.push(Waiting::Rows(rows)),
+        Ok(()) => writer.queue.push(QueueItem::RawMutation(rows)),
         Err(error) => {
             writer.shard.stop_on_unreadable_row(&error);
             rows.finish(Err(unreadable()));
@@ -120,27 +120,27 @@ pub(super) fn unreadable() -> ProposeError {
     ProposeError::Unknown { why }
 }
 
-/// Fetches the rows that the sequencer has missed, and puts the item back into the queue.
-pub(super) fn set_aside(writer: &Arc<Writer>, waiting: Waiting) {
+/// Fetches the rows that the sequencer did not find in memory, then queues the job again.
+pub(super) fn defer(writer: &Arc<Writer>, waiting: QueueItem) {
     reached!("sequencer.set-aside");
     let writer = writer.clone();
     tokio::spawn(async move {
         let mut job = match waiting {
-            Waiting::Rows(rows) => return enqueue(&writer, rows).await,
-            Waiting::Job(job) => job,
+            QueueItem::RawMutation(rows) => return enqueue(&writer, rows).await,
+            QueueItem::Job(job) => job,
         };
         let early = &mut job.early;
         let fetch = async {
             if std::mem::take(&mut early.lacks_memory) {
-                let exception = writer.row_memory.exceptions.clone().acquire_owned().await;
-                early.memory.extend(exception.ok());
+                let over_limit = writer.row_memory.over_limit_jobs.clone().acquire_owned().await;
+                early.memory.extend(over_limit.ok());
             }
             reading::fetch(&*writer.shard.group.view(), &mut early.readings).await
         };
         match tokio::time::timeout(job.deadline.left(), fetch).await {
             Ok(Ok(())) => {
                 job.timeline.enter(Stage::Latch);
-                writer.queue.push(Waiting::Job(job));
+                writer.queue.push(QueueItem::Job(job));
             }
             Ok(Err(error)) => job.fail(writer.shard.stop_on_unreadable_row(&error)),
             Err(_) => job.fail(Problem::deadline(OutcomeView::NotApplied).into()),

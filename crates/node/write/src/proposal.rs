@@ -1,4 +1,4 @@
-//! Proposals: how the leader gets something into the log, and learns what became of it.
+//! Proposes log entries on the leader, and interprets their outcomes.
 
 use std::time::Duration;
 
@@ -15,10 +15,11 @@ use holdfast_types::{Rejection, Stamp};
 use holdfast_wire::status::{Problem, Reason};
 use tokio::sync::oneshot;
 
-use crate::jobs::Rows;
+use crate::jobs::RawMutation;
 use crate::{Writer, preparation};
 
-/// How long to wait for a proposal. Only a leader that is cut off without noticing takes this long.
+/// How long to wait for a proposal. Only a leader that is partitioned without noticing takes this
+/// long.
 pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The term in which this node may evaluate and propose.
@@ -31,7 +32,7 @@ pub fn leading(shard: &Shard) -> Result<u64, Failure> {
     Ok(term)
 }
 
-/// Like [`leading`], for the entries that put the log clock right.
+/// Like [`leading`], but also right after an outage. For the entries that correct the log clock.
 pub fn leading_at_any_time(shard: &Shard) -> Result<u64, Failure> {
     let leadership = shard.leadership();
     if !leadership.is_me || !leadership.ready {
@@ -56,7 +57,7 @@ pub(super) async fn propose(
     stages::enter(Stage::Commit);
     if writer.shard.uses_sequencer() {
         let (answer, outcome) = oneshot::channel();
-        let rows = Rows {
+        let rows = RawMutation {
             mutation,
             guards: Reading::new(Likely::Absent),
             term,
@@ -70,7 +71,7 @@ pub(super) async fn propose(
     propose_entry(&writer.shard, Body::Mutate(mutation), term, deadline).await
 }
 
-/// Proposes a log entry of its own in this term, and waits for its outcome.
+/// Proposes a separate log entry in this term, bypassing the sequencer, and waits for its outcome.
 pub async fn propose_entry(
     shard: &Shard,
     body: Body,
@@ -109,7 +110,7 @@ pub enum ProposalOutcome {
     },
     /// The proposal had no effect, because another change came first. The request must be evaluated
     /// again.
-    LookAgain,
+    Conflict,
 }
 
 /// The definite outcome of a proposal, or the failure for the caller.
@@ -122,7 +123,7 @@ pub fn proposal_outcome(result: Result<Committed, ProposeError>) -> Result<Propo
         Ok(Committed {
             reply: Reply::GuardFailed { .. } | Reply::WrongEpoch { .. },
             ..
-        }) => Ok(ProposalOutcome::LookAgain),
+        }) => Ok(ProposalOutcome::Conflict),
         Ok(Committed {
             reply: Reply::RequestExpired { floor },
             ..

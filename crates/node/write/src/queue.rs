@@ -1,8 +1,8 @@
 //! The queue of the sequencer.
 //!
-//! The items of imports wait in a lane of their own. After some of them, the sequencer takes as
-//! many other changes first. So a single change is soon carried out, even while imports have
-//! thousands of items waiting.
+//! Import items wait in a separate lane. After taking some of them, the sequencer first takes as
+//! many other writes. So a single write is executed soon, even while imports have thousands of
+//! items queued.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,47 +13,47 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::jobs::{Job, Rows};
+use crate::jobs::{Job, RawMutation};
 
-/// A mutation with more writes, such as a step of a sweep, waits with the imports.
+/// A mutation with more writes than this, such as a step of an index build, uses the import lane.
 const BULK_WRITES: usize = 64;
 
 /// An item of the queue.
-pub(crate) enum Waiting {
+pub(crate) enum QueueItem {
     Job(Box<Job>),
-    Rows(Box<Rows>),
+    RawMutation(Box<RawMutation>),
 }
 
-impl Waiting {
+impl QueueItem {
     fn is_import(&self) -> bool {
         match self {
-            Waiting::Job(job) => job.is_import(),
-            Waiting::Rows(rows) => rows.mutation.writes.len() > BULK_WRITES,
+            QueueItem::Job(job) => job.is_import(),
+            QueueItem::RawMutation(rows) => rows.mutation.writes.len() > BULK_WRITES,
         }
     }
 
-    /// Number of changes.
+    /// The number of writes that this item stands for.
     fn len(&self) -> usize {
         match self {
-            Waiting::Job(job) => job.requests.len(),
-            Waiting::Rows(_) => 1,
+            QueueItem::Job(job) => job.requests.len(),
+            QueueItem::RawMutation(_) => 1,
         }
     }
 }
 
-/// A request for a pause. The sequencer answers once no entry is in progress, and continues when
-/// its answer is dropped.
+/// A request to pause the sequencer. It replies once no entry is in flight, and resumes when the
+/// reply is dropped.
 pub(crate) type Pause = oneshot::Sender<oneshot::Sender<()>>;
 
 /// An item, and when it was added.
-type Queued = (Waiting, Instant);
+type Queued = (QueueItem, Instant);
 
-/// What waits for the sequencer. Every job has a permit, so the queue is as short as those allow.
+/// The sequencer's input. Every job holds a permit, so admission bounds the channels.
 pub(crate) struct Queue {
     single: mpsc::UnboundedSender<Queued>,
     imports: mpsc::UnboundedSender<Queued>,
     pauses: mpsc::UnboundedSender<Pause>,
-    exit: Mutex<Option<(Exit, mpsc::UnboundedReceiver<Pause>)>>,
+    receiver: Mutex<Option<(QueueReceiver, mpsc::UnboundedReceiver<Pause>)>>,
     /// Number of changes in the queue.
     length: Arc<AtomicUsize>,
     /// Number of changes that have left the queue, and wait to be proposed.
@@ -63,13 +63,13 @@ pub(crate) struct Queue {
 impl Queue {
     /// An empty queue.
     pub(crate) fn new() -> Self {
-        let (single, single_exit) = mpsc::unbounded_channel();
-        let (imports, imports_exit) = mpsc::unbounded_channel();
-        let (pauses, pauses_exit) = mpsc::unbounded_channel();
+        let (single, single_receiver) = mpsc::unbounded_channel();
+        let (imports, imports_receiver) = mpsc::unbounded_channel();
+        let (pauses, pauses_receiver) = mpsc::unbounded_channel();
         let length = Arc::<AtomicUsize>::default();
-        let exit = Exit {
-            single: single_exit,
-            imports: imports_exit,
+        let receiver = QueueReceiver {
+            single: single_receiver,
+            imports: imports_receiver,
             length: length.clone(),
             others_due: 0,
         };
@@ -77,7 +77,7 @@ impl Queue {
             single,
             imports,
             pauses,
-            exit: Mutex::new(Some((exit, pauses_exit))),
+            receiver: Mutex::new(Some((receiver, pauses_receiver))),
             length,
             evaluated: AtomicUsize::new(0),
         }
@@ -93,7 +93,7 @@ impl Queue {
         self.evaluated.store(changes, Ordering::Relaxed);
     }
 
-    pub(crate) fn push(&self, waiting: Waiting) {
+    pub(crate) fn push(&self, waiting: QueueItem) {
         let lane = if waiting.is_import() {
             &self.imports
         } else {
@@ -112,26 +112,24 @@ impl Queue {
         paused.await
     }
 
-    /// The ends at which items and requests for pauses leave the queue. `None` after the first
-    /// call.
-    pub(crate) fn exit(&self) -> Option<(Exit, mpsc::UnboundedReceiver<Pause>)> {
-        self.exit.lock().take()
+    /// Takes the receivers for items and for pause requests. `None` after the first call.
+    pub(crate) fn receiver(&self) -> Option<(QueueReceiver, mpsc::UnboundedReceiver<Pause>)> {
+        self.receiver.lock().take()
     }
 }
 
-/// The end at which items leave the queue.
-pub(crate) struct Exit {
+/// The receiving end of the queue.
+pub(crate) struct QueueReceiver {
     single: mpsc::UnboundedReceiver<Queued>,
     imports: mpsc::UnboundedReceiver<Queued>,
     length: Arc<AtomicUsize>,
-    /// How many other changes are taken before the next items of an import.
+    /// How many other writes are taken before the next import items.
     others_due: usize,
 }
 
-impl Exit {
-    /// Waits for the next item. `None`: the node is stopping. If the future is dropped, no item is
-    /// lost.
-    pub(crate) async fn next(&mut self) -> Option<Waiting> {
+impl QueueReceiver {
+    /// Waits for the next item. `None`: the node is stopping. This is cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<QueueItem> {
         if let Some(waiting) = self.next_now() {
             return Some(waiting);
         }
@@ -144,7 +142,7 @@ impl Exit {
     }
 
     /// The next item, if there is one.
-    pub(crate) fn next_now(&mut self) -> Option<Waiting> {
+    pub(crate) fn next_now(&mut self) -> Option<QueueItem> {
         let (first, second) = if self.others_due == 0 {
             (&mut self.imports, &mut self.single)
         } else {
@@ -154,15 +152,15 @@ impl Exit {
         Some(self.taken(queued))
     }
 
-    /// Counts an item that leaves the queue.
-    fn taken(&mut self, (waiting, since): Queued) -> Waiting {
+    /// Updates the counters for a dequeued item.
+    fn taken(&mut self, (waiting, since): Queued) -> QueueItem {
         let changes = waiting.len();
         self.length.fetch_sub(changes, Ordering::Relaxed);
         self.others_due = match waiting.is_import() {
             true => changes,
             false => self.others_due.saturating_sub(changes),
         };
-        if matches!(waiting, Waiting::Job(_)) {
+        if matches!(waiting, QueueItem::Job(_)) {
             handle!(histogram LATCH_WAIT_SECONDS).record(since.elapsed().as_secs_f64());
         }
         waiting
@@ -183,7 +181,7 @@ mod tests {
     use holdfast_node_base::lifecycle::Tasks;
     use holdfast_node_base::stages::Timeline;
 
-    fn job(numbers: &[u32], operation: &Operation) -> Waiting {
+    fn job(numbers: &[u32], operation: &Operation) -> QueueItem {
         let request = |number: &u32| Request {
             realm: RealmNumber(1),
             caller: Caller::new("a"),
@@ -192,7 +190,7 @@ mod tests {
             account: AccountId::new(number.to_string()).unwrap(),
             operation: operation.clone(),
         };
-        Waiting::Job(Box::new(Job {
+        QueueItem::Job(Box::new(Job {
             requests: numbers.iter().map(request).collect(),
             early: Default::default(),
             deadline: Deadline::after(Duration::from_secs(1)),
@@ -208,8 +206,8 @@ mod tests {
     #[tokio::test]
     async fn single_changes_overtake_the_items_of_an_import() {
         let queue = Queue::new();
-        let mut exit = queue.exit().unwrap().0;
-        assert!(queue.exit().is_none());
+        let mut receiver = queue.receiver().unwrap().0;
+        assert!(queue.receiver().is_none());
         let import = Operation::Import {
             mode: ImportMode::Create,
             account: NewAccount::default(),
@@ -224,7 +222,7 @@ mod tests {
         }
         assert_eq!(queue.waiting(), 9);
         let mut order = Vec::new();
-        while let Some(Waiting::Job(job)) = exit.next_now() {
+        while let Some(QueueItem::Job(job)) = receiver.next_now() {
             order.push(job.requests[0].account.as_str().to_owned());
         }
         assert_eq!(order, ["0", "10", "11", "2", "12", "4"]);
@@ -232,6 +230,6 @@ mod tests {
         queue.note_evaluated(9);
         assert_eq!(queue.waiting(), 9);
         queue.push(job(&[20], &create));
-        assert!(exit.next().await.is_some());
+        assert!(receiver.next().await.is_some());
     }
 }

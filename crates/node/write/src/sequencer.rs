@@ -1,8 +1,8 @@
-//! The sequencer evaluates all requests that wait, one after the other, and proposes them as one
-//! log entry. While this entry is committed, it evaluates the next requests. It proposes them once
-//! the entries in progress are applied, or earlier if there are enough of them: each entry costs
-//! all members a sync, several messages and a write of its own, so many small ones would keep them
-//! busy. For the same reason, a busy leader holds a small entry for a moment (`pace`).
+//! The sequencer evaluates all queued requests serially, and proposes them as one log entry (group
+//! commit). While that entry is being committed, it evaluates the next requests. It proposes them
+//! once the entries in flight are applied, or earlier if there are enough of them. Each entry costs
+//! every member a sync, several messages and a write, so many small entries would waste capacity.
+//! For the same reason, a busy leader briefly delays a small entry (`pace`).
 //!
 //! ```text
 //! queue ► verdicts, on applied and proposed rows ► one entry ► Raft ► answers
@@ -11,24 +11,24 @@
 //! - An entry names the state that it was evaluated on, by the digest that this state will have
 //!   ([`Sequenced`](holdfast_machine::Sequenced)). If an earlier entry has no effect, this one has
 //!   none either, and all its requests are evaluated again.
-//! - The entries in progress form a *chain*, which belongs to one term. Nothing of a chain is used
+//! - The entries in flight form a *chain*, which belongs to one term. Nothing of a chain is used
 //!   after its term, after one of its entries has failed, or after this leader has lost its quorum.
-//! - An answer is given when the entry is applied. This includes answers that change nothing (the
-//!   recorded outcome of an earlier call, a stale etag), because they may rest on rows of the same
-//!   entry. If they rest on the applied state as it is now, they need no entry: they are reads, for
+//! - A request is answered when its entry is applied. This includes answers that write nothing (the
+//!   recorded outcome of an earlier call, a stale etag), because they may depend on rows of the
+//!   same entry. If they depend only on the applied state, they need no entry: they are reads, for
 //!   which a quorum has to confirm that this node still leads.
 //!
-//! The sequencer never waits for a file. Requests bring their rows, and an evaluation that usually
-//! still holds ([`evaluator`](super::evaluator)). If a row is missing, the whole job is set aside
-//! until the row is fetched, so its requests keep their order. Evaluation uses the thread in short
-//! turns, so that reads need not wait for a whole entry.
+//! The sequencer never waits for the disk. Requests arrive with their rows, and with an evaluation
+//! that is usually still valid ([`evaluator`](super::evaluator)). If a row is missing, the whole
+//! job is deferred until the row is fetched, so its requests keep their order. Evaluation yields
+//! often, so that reads need not wait for a whole entry.
 //!
-//! Some commands are log entries of their own, which change the state and so make the entries after
-//! them fail once. The sequencer pauses for the regular ones ([`Writer::between_entries`]). The
-//! others are rare under load.
+//! Some commands are separate log entries. They change the state digest, so the sequencer's entries
+//! in flight fail and are evaluated again. The sequencer pauses for the periodic ones
+//! ([`Writer::between_entries`]). The others are rare under load.
 //!
-//! Until an upgrade from release 0.1.0 is final, the queue stays empty, and requests take the other
-//! path in [`level1`](super::level1).
+//! Until an upgrade from release 0.1.0 is finalized, the queue stays empty, and requests take the
+//! other path in [`level1`](super::level1).
 
 mod chain;
 mod entry;
@@ -51,29 +51,30 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use self::chain::Chain;
-use self::entry::{Entry, Ready};
+use self::entry::{Entry, FinishedEntry};
 use self::tally::Tally;
-use crate::jobs::{Answer, Job, Rows, is_bulk};
+use crate::jobs::{Answer, Job, RawMutation, is_bulk};
 use crate::proposal::{ProposalOutcome, proposal_outcome};
-use crate::queue::{Exit, Pause, Waiting};
+use crate::queue::{Pause, QueueItem, QueueReceiver};
 use crate::{Writer, evaluation, proposal};
 
-/// How often to check for a quorum while entries are in progress.
-const QUORUM_CHECK: Duration = Duration::from_millis(250);
+/// How often to check for a quorum while entries are in flight.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest pause. Without a quorum, a command never ends, and requests must be refused.
+/// The longest pause. Without a quorum, the other entry never commits, and the sequencer must
+/// resume to refuse requests.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// An evaluated item, with the answers that it gets if its entry is applied.
 enum Prepared {
     Job {
         job: Box<Job>,
-        /// Whether the entry has rows of it.
+        /// Whether the job wrote any rows into the entry.
         changes: bool,
         answers: Vec<Answer>,
     },
-    Rows {
-        rows: Box<Rows>,
+    RawMutation {
+        rows: Box<RawMutation>,
         reply: Reply,
     },
 }
@@ -81,34 +82,35 @@ enum Prepared {
 enum Event {
     ChainOver,
     Settled { is_applied: bool },
-    Waiting(Option<Waiting>),
+    QueueItem(Option<QueueItem>),
     PauseWanted(Pause),
     HoldOver,
 }
 
 /// Runs until the node stops.
 pub async fn run(writer: Arc<Writer>) {
-    let Some((mut queue, mut pauses)) = writer.queue.exit() else {
+    let Some((mut queue, mut pauses)) = writer.queue.receiver() else {
         return;
     };
     let mut leadership = writer.shard.group.leadership();
     let mut chain = Chain::default();
-    // The entry under construction, if it has to wait for those in progress.
+    // The entry under construction, if it has to wait for the entries in flight.
     let mut next: Option<Entry<'_>> = None;
     let mut wanted: Option<Pause> = None;
     loop {
         let (term, length) = (chain.term, chain.outcomes.len());
         let evaluated = next.as_ref().map_or(0, Entry::evaluations);
         let has_room = wanted.is_none() && next.as_ref().is_none_or(|entry| !entry.is_full());
-        // If the hold has ended since the last turn, the entry must not wait for another event.
+        // If the delay has expired since the last iteration, the entry must not wait for another
+        // event.
         let held = next.as_ref().filter(|_| length == 0);
         let held = held.map(|entry| chain.held_until(entry).unwrap_or_else(Instant::now));
         let event = tokio::select! {
             biased;
-            () = over(&mut leadership, term), if length > 0 => Event::ChainOver,
+            () = term_ended(&mut leadership, term), if length > 0 => Event::ChainOver,
             is_applied = chain.next_outcome(evaluated), if length > 0 => Event::Settled { is_applied },
             Some(pause) = pauses.recv(), if wanted.is_none() => Event::PauseWanted(pause),
-            waiting = queue.next(), if has_room => Event::Waiting(waiting),
+            waiting = queue.next(), if has_room => Event::QueueItem(waiting),
             () = quorum_lost(&writer.shard), if length > 0 => Event::ChainOver,
             Some(()) = OptionFuture::from(held.map(sleep_until)) => Event::HoldOver,
         };
@@ -128,24 +130,24 @@ pub async fn run(writer: Arc<Writer>) {
                 wanted = Some(pause);
                 false
             }
-            Event::Waiting(None) => return,
-            Event::Waiting(Some(first)) => {
-                // So that ticks give way while this entry is built.
+            Event::QueueItem(None) => return,
+            Event::QueueItem(Some(first)) => {
+                // Tells the log clock's ticks to back off while this entry is built.
                 writer.queue.note_evaluated(evaluated + 1);
-                // Lets others add to the queue first.
+                // Yields, so that other tasks can add to the queue first.
                 tokio::task::yield_now().await;
-                next = extended(&writer, &mut chain, next.take(), first, &mut queue).await;
+                next = fill_entry(&writer, &mut chain, next.take(), first, &mut queue).await;
                 false
             }
         };
         if is_over {
             chain.end();
-            // It was evaluated on the chain.
+            // The unproposed entry was evaluated on top of the ended chain, so it is invalid.
             if let Some(entry) = next.take() {
-                put_back(&writer, entry);
+                requeue(&writer, entry);
             }
         }
-        if let Some(entry) = next.take_if(|entry| chain.has_place_for(entry)) {
+        if let Some(entry) = next.take_if(|entry| chain.may_propose(entry)) {
             propose(&writer, &mut chain, entry).await;
         }
         writer
@@ -157,41 +159,41 @@ pub async fn run(writer: Arc<Writer>) {
     }
 }
 
-/// Waits while another task has a log entry of its own.
+/// Pauses while another task proposes a separate log entry.
 async fn pause(wanted: Pause) {
     reached!("sequencer.paused");
     let (guard, resumed) = oneshot::channel();
-    // If that task has left, the guard is dropped at once.
+    // If that task has given up, the guard is dropped at once.
     drop(wanted.send(guard));
     drop(tokio::time::timeout(PAUSE_MAX, resumed).await);
 }
 
 /// Waits until the term is over.
-async fn over(leadership: &mut watch::Receiver<Leadership>, term: u64) {
+async fn term_ended(leadership: &mut watch::Receiver<Leadership>, term: u64) {
     let ended = leadership.wait_for(|now| now.term != term).await.is_err();
     if ended {
-        // The group has stopped, which ends the entries in progress, too.
+        // The group has stopped, which ends the entries in flight, too.
         std::future::pending().await
     }
 }
 
 /// Waits until no quorum has confirmed this leader for a while. Then requests must no longer wait
-/// for the entries in progress, which may never be committed. Raft refuses an entry with these
+/// for the entries in flight, which may never be committed. Raft refuses an entry with these
 /// requests at once, so their callers learn that they had no effect.
 async fn quorum_lost(shard: &Shard) {
     while shard.group.confirmed_leader().is_some() {
-        tokio::time::sleep(QUORUM_CHECK).await;
+        tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
     }
     reached!("sequencer.quorum-lost");
 }
 
-/// Evaluates what waits, as a part of this entry or of a new one. Returns the entry.
-async fn extended<'c>(
+/// Evaluates the queued items into this entry, or into a new one. Returns the entry.
+async fn fill_entry<'c>(
     writer: &'c Arc<Writer>,
     chain: &mut Chain,
     entry: Option<Entry<'c>>,
-    first: Waiting,
-    queue: &mut Exit,
+    first: QueueItem,
+    queue: &mut QueueReceiver,
 ) -> Option<Entry<'c>> {
     let mut entry = match entry.map_or_else(|| begin(writer, chain), Ok) {
         Ok(entry) => entry,
@@ -209,7 +211,7 @@ async fn extended<'c>(
     Some(entry)
 }
 
-/// Begins an entry on top of those in progress.
+/// Begins an entry on top of the entries in flight.
 fn begin<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'c>, Failure> {
     let term = proposal::leading(&writer.shard)?;
     if chain.term != term {
@@ -218,23 +220,23 @@ fn begin<'c>(writer: &'c Arc<Writer>, chain: &mut Chain) -> Result<Entry<'c>, Fa
     Entry::begin(writer, chain, term)
 }
 
-/// Puts what was evaluated for an entry back into the queue. The entry was not proposed.
-fn put_back(writer: &Writer, entry: Entry<'_>) {
+/// Requeues the items of an entry that was not proposed.
+fn requeue(writer: &Writer, entry: Entry<'_>) {
     reached!("sequencer.entry-given-up");
     for prepared in entry.into_prepared() {
         match prepared {
             Prepared::Job { job, .. } => {
                 job.progress.undo();
-                writer.queue.push(Waiting::Job(job));
+                writer.queue.push(QueueItem::Job(job));
             }
-            Prepared::Rows { rows, .. } => writer.queue.push(Waiting::Rows(rows)),
+            Prepared::RawMutation { rows, .. } => writer.queue.push(QueueItem::RawMutation(rows)),
         }
     }
 }
 
 /// Proposes an entry.
 async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
-    let Ready {
+    let FinishedEntry {
         term,
         base,
         has_moved_clock,
@@ -247,10 +249,10 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     if prepared.is_empty() {
         return;
     }
-    // If the state differs, the answers rest on entries in progress, or an entry whose outcome was
-    // unknown has been applied since their evaluation. In that case, the entry proposed here has no
-    // effect, and its requests are evaluated again.
-    let changes_nothing = !has_moved_clock && prepared.iter().all(Prepared::is_mere_answer);
+    // If the digest differs, the answers depend on entries in flight, or an entry with an unknown
+    // outcome was applied after their evaluation. In the second case, the entry proposed here has
+    // no effect, and its requests are evaluated again.
+    let changes_nothing = !has_moved_clock && prepared.iter().all(Prepared::writes_nothing);
     if changes_nothing && writer.shard.group.state().digest == base {
         Prepared::enter(&prepared, Stage::Confirm);
         tokio::spawn(confirm(writer.clone(), prepared, tally, term));
@@ -272,9 +274,9 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     tokio::spawn(answer(writer.clone(), prepared, tally, outcome, settle));
 }
 
-/// Answers the requests of an entry once its outcome is known, as far as it ever will be. This is a
-/// task of its own, so these answers wait neither for the evaluation of the next requests nor for
-/// the outcomes of earlier entries.
+/// Answers the requests of an entry once its proposal has succeeded, failed or timed out. This is a
+/// separate task, so the answers wait neither for the evaluation of the next requests nor for the
+/// outcomes of earlier entries.
 async fn answer(
     writer: Arc<Writer>,
     prepared: Vec<Prepared>,
@@ -296,7 +298,7 @@ async fn answer(
             ..
         })
     );
-    // First, so that requests which go back into the queue are not evaluated on this chain again.
+    // Settled first, so that requeued requests are not evaluated on this chain again.
     settle(is_applied);
     if is_applied {
         tally.count();
@@ -308,16 +310,17 @@ async fn answer(
     }
 }
 
-/// Gives answers that rest on applied rows only, once a quorum has confirmed that no other leader
-/// had changed these rows by the time they were read. `term`: the term of the evaluation.
+/// Sends answers that depend only on applied rows, once a quorum has confirmed that this node still
+/// led in `term`, the term of their evaluation.
 async fn confirm(writer: Arc<Writer>, prepared: Vec<Prepared>, tally: Tally, term: u64) {
     let deadlines = prepared.iter().filter_map(|prepared| match prepared {
         Prepared::Job { job, .. } => {
-            // Nothing is proposed. A caller that leaves now may be told so.
+            // Nothing is proposed, so a caller that gives up now can be told that there was no
+            // effect.
             job.progress.undo();
             Some(job.deadline.at())
         }
-        Prepared::Rows { .. } => None,
+        Prepared::RawMutation { .. } => None,
     });
     let Some(deadline) = deadlines.max() else {
         return;
@@ -349,29 +352,29 @@ fn evaluate_again(writer: &Writer, mut job: Box<Job>) {
     job.timeline.enter(Stage::Latch);
     job.attempts += 1;
     if job.attempts < evaluation::ATTEMPTS {
-        writer.queue.push(Waiting::Job(job));
+        writer.queue.push(QueueItem::Job(job));
     } else {
-        job.fail(evaluation::contended());
+        job.fail(evaluation::contention_error());
     }
 }
 
-/// The outcome of an entry that is not proposed. Raft may refuse an entry and accept the next one,
-/// if this node cannot act as the leader for a moment. That is rare, so the simulation imitates it.
-/// The outcome comes late, because the next entry must be evaluated before it is known.
+/// Simulates Raft refusing an entry. Raft may refuse one entry and accept the next, if this node
+/// briefly cannot act as the leader. That is rare, so the simulation injects it. The refusal is
+/// delayed, so that the next entry is evaluated before it is known.
 async fn refused() -> Result<Committed, ProposeError> {
     tokio::time::sleep(Duration::from_millis(5)).await;
     Err(ProposeError::NotAppended { leader: None })
 }
 
-fn refuse(waiting: Waiting, failure: &Failure) {
+fn refuse(waiting: QueueItem, failure: &Failure) {
     match waiting {
-        Waiting::Job(job) => job.fail(failure.clone()),
-        Waiting::Rows(rows) => rows.finish(Err(ProposeError::NotAppended { leader: None })),
+        QueueItem::Job(job) => job.fail(failure.clone()),
+        QueueItem::RawMutation(rows) => rows.finish(Err(ProposeError::NotAppended { leader: None })),
     }
 }
 
 impl Prepared {
-    /// Begins another stage of these requests.
+    /// Moves the timelines of these requests to `stage`.
     fn enter(all: &[Prepared], stage: Stage) {
         for prepared in all {
             if let Prepared::Job { job, .. } = prepared {
@@ -384,13 +387,13 @@ impl Prepared {
         matches!(self, Prepared::Job { .. })
     }
 
-    /// Whether a client waits for it.
+    /// Whether an interactive client waits for this item.
     fn is_call(&self) -> bool {
         matches!(self, Prepared::Job { job, .. } if !is_bulk(&job.requests))
     }
 
-    /// Whether these are the answers to requests that change nothing.
-    fn is_mere_answer(&self) -> bool {
+    /// Whether this is a job that wrote no rows.
+    fn writes_nothing(&self) -> bool {
         matches!(self, Prepared::Job { changes: false, .. })
     }
 
@@ -402,18 +405,19 @@ impl Prepared {
                 answers,
             } => match proposal_outcome(result.clone()) {
                 Ok(ProposalOutcome::Applied { index }) => job.finish_at(index, answers),
-                Ok(ProposalOutcome::LookAgain) => evaluate_again(writer, job),
+                Ok(ProposalOutcome::Conflict) => evaluate_again(writer, job),
                 Err(failure) if changes => job.fail(failure),
                 // The requests had no effect, whatever happened to the entry.
                 Err(_) => job.fail(writer.shard.not_leader()),
             },
-            Prepared::Rows { rows, reply } => match result {
+            Prepared::RawMutation { rows, reply } => match result {
                 Ok(Committed {
                     index,
                     reply: Reply::Applied { .. },
                 }) => rows.finish(Ok(Committed { index: *index, reply })),
-                // Its guards are checked again.
-                Ok(_) => writer.queue.push(Waiting::Rows(rows)),
+                // The entry had no effect. Requeue the mutation, so that its guards are checked
+                // again.
+                Ok(_) => writer.queue.push(QueueItem::RawMutation(rows)),
                 Err(error) => rows.finish(Err(error.clone())),
             },
         }

@@ -1,8 +1,8 @@
-//! Keeps the counts of what realms and callers store, and holds them to their shares.
+//! Tracks the storage used by realms and callers, and enforces their quotas.
 //!
-//! Nearly every change adds to the same row. If its plan did that, no evaluation would outlast the
-//! one before it. So a plan only says how much it adds, and the sequencer does the sum. A log entry
-//! then has each of these rows once.
+//! Nearly every write updates the same usage row. If plans wrote that row, each would invalidate
+//! the evaluation of the next. So a plan only has a delta, and the sequencer adds it. A log entry
+//! then writes each usage row once.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use holdfast_storage::schema::usage;
 use holdfast_types::{Payer, Realm, Usage};
 use holdfast_wire::status::{Problem, Reason};
 
-/// Adds the writes that count a request's growth, or refuses the request.
+/// Adds the writes that update the usage counters, or refuses a request that exceeds a quota.
 pub(super) fn count(
     shard: &Shard,
     view: &dyn View,
@@ -38,7 +38,7 @@ pub(super) fn count(
         };
         if by.bytes() > exempt && request.operation.adds_data() {
             if by.items > 0 {
-                shard.node.room_to_grow()?;
+                shard.node.require_disk_space()?;
             }
             if limit > 0 {
                 let base = match payer {

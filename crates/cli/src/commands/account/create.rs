@@ -18,7 +18,7 @@ use crate::terminal::exit::Failure;
 /// Create an account.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Id of the new account. Derived from the request if not given.
+    /// ID of the new account. Derived from the request if not given.
     #[arg(long, value_name = "ID", value_parser = not_empty)]
     id: Option<String>,
     /// Display name.

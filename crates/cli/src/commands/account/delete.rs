@@ -12,7 +12,7 @@ use crate::terminal::exit::Failure;
 /// Until the account is purged, `undelete` restores it.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Delete only if the account has this etag.

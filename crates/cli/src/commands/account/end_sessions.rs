@@ -16,7 +16,7 @@ use crate::terminal::output;
 /// collections.
 #[derive(Debug, Args)]
 pub(crate) struct EndSessions {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]

@@ -30,7 +30,7 @@ use crate::terminal::output;
 /// changes, so review it before you hand it over.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Id of the account.
+    /// ID of the account.
     account: String,
     /// Format of the export [default: html if the file's name ends with .html, otherwise json].
     #[arg(long, value_enum)]

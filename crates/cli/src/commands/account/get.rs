@@ -8,10 +8,10 @@ use crate::terminal::args::{Freshness, Global};
 use crate::terminal::exit::Failure;
 use crate::terminal::fields::Fields;
 
-/// Show an account by its id.
+/// Show an account by its ID.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use crate::terminal::output::{self, Format};
 /// Works for purged accounts, too. `holdfast realm get` shows how long changes are kept.
 #[derive(Debug, Args)]
 pub(crate) struct History {
-    /// Id of the account.
+    /// ID of the account.
     account: String,
     /// Show the changes of its items instead, for collections that are in the change feed.
     #[arg(long)]

@@ -10,7 +10,7 @@ use crate::terminal::exit::Failure;
 /// Place a legal hold, which blocks the account's purge and preserves its data until it is lifted.
 #[derive(Debug, Args)]
 pub(crate) struct Hold {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Case for which the account must be kept. Must not contain personal data.
@@ -23,7 +23,7 @@ pub(crate) struct Hold {
 /// Show an account as it was when a legal hold was placed.
 #[derive(Debug, Args)]
 pub(crate) struct Held {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Case of the hold.
@@ -39,7 +39,7 @@ pub(crate) struct Held {
 /// within seconds.
 #[derive(Debug, Args)]
 pub(crate) struct LiftHold {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Case of the hold.

@@ -18,7 +18,7 @@ use crate::terminal::exit::Failure;
 /// into one change.
 #[derive(Debug, Args)]
 pub(crate) struct Identifiers {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Add an identifier.

@@ -10,14 +10,14 @@ use crate::terminal::exit::Failure;
 /// Merge two accounts of one person.
 ///
 /// The survivor takes over all identifiers of the other account, and the credentials, attributes
-/// and restrictions that it lacks. The id of the other account then resolves to the survivor.
+/// and restrictions that it lacks. The ID of the other account then resolves to the survivor.
 /// `unmerge` undoes this during the realm's grace period for deletions.
 #[derive(Debug, Args)]
 pub(crate) struct Merge {
-    /// Id of the surviving account.
+    /// ID of the surviving account.
     #[arg(value_name = "SURVIVOR")]
     survivor: String,
-    /// Id of the account to merge into it.
+    /// ID of the account to merge into it.
     #[arg(value_name = "OTHER")]
     other: String,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(crate) struct Merge {
 /// Undo the merge of an account into another one.
 #[derive(Debug, Args)]
 pub(crate) struct Unmerge {
-    /// Id of the account that was merged away.
+    /// ID of the account that was merged away.
     #[arg(value_name = "OTHER")]
     other: String,
     #[command(flatten)]

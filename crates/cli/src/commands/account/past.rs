@@ -18,7 +18,7 @@ use crate::terminal::output;
 /// The cluster must be running, so that erased people stay hidden.
 #[derive(Debug, Args)]
 pub(crate) struct Past {
-    /// Id of the account.
+    /// ID of the account.
     account: String,
     #[command(flatten)]
     sources: Sources,

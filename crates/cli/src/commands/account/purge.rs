@@ -12,7 +12,7 @@ use crate::terminal::exit::Failure;
 /// This cannot be undone, and needs a --reason. `delete` can be undone during the grace period.
 #[derive(Debug, Args)]
 pub(crate) struct Purge {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Purge only if the account has this etag.

@@ -20,7 +20,7 @@ use crate::terminal::output::Format;
 /// If the account has a restriction with the same code, its end time is replaced.
 #[derive(Debug, Args)]
 pub(crate) struct Restrict {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Short code for why the account must not be used, such as fraud.
@@ -46,7 +46,7 @@ pub(crate) struct Restrict {
 /// Remove a restriction from an account.
 #[derive(Debug, Args)]
 pub(crate) struct Unrestrict {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Code of the restriction.

@@ -10,7 +10,7 @@ use crate::terminal::exit::Failure;
 /// Restore a deleted account that has not been purged yet.
 #[derive(Debug, Args)]
 pub(crate) struct Undelete {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Restore only if the account has this etag.

@@ -2,7 +2,7 @@
 //!
 //! The API replaces all restrictions at once. To add or remove a single one, the command reads the
 //! account, and sends the new list with the account's etag. If such a command is repeated, the list
-//! and the etag may differ. The command therefore takes no request id, but it changes only what is
+//! and the etag may differ. The command therefore takes no request ID, but it changes only what is
 //! still missing, so it can always be repeated.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::terminal::exit::Failure;
 /// Change the fields and attributes of an account.
 #[derive(Debug, Args)]
 pub(crate) struct Update {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// Display name. An empty value clears it.
@@ -188,7 +188,7 @@ fn request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRequest,
         set_attributes,
         remove_attributes: update.unset.clone(),
         etag: update.etag.clone().unwrap_or_default(),
-        // A command that changes single restrictions is repeated without a request id. So none is
+        // A command that changes single restrictions is repeated without a request ID. So none is
         // generated here, and the message after Ctrl-C names none.
         request_id: match update.is_one_by_one() {
             true => String::new(),

@@ -9,10 +9,10 @@ use crate::terminal::exit::Failure;
 
 /// Add a node as a learner, which receives the log but does not vote.
 ///
-/// The new node must be running, with this cluster's id and an empty data directory.
+/// The new node must be running, with this cluster's ID and an empty data directory.
 #[derive(Debug, Args)]
 pub(crate) struct AddLearner {
-    /// Id of the new node. Must never have been used in this cluster.
+    /// ID of the new node. Must never have been used in this cluster.
     #[arg(value_name = "NODE")]
     node: u64,
     #[command(flatten)]

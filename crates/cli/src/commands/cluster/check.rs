@@ -21,7 +21,7 @@ pub(crate) struct Check {
     /// The hosts that remain, as in the members' peer addresses.
     #[arg(value_name = "HOST", required = true, value_parser = not_empty)]
     hosts: Vec<String>,
-    /// The id that the cluster must have.
+    /// The ID that the cluster must have.
     #[arg(long, value_name = "UUID")]
     id: Option<Uuid>,
 }

@@ -14,7 +14,7 @@ use crate::terminal::output;
 /// The node transfers leadership and tells clients to use other nodes.
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
-    /// Id or admin address of the node.
+    /// ID or admin address of the node.
     #[arg(value_name = "NODE")]
     node: String,
     /// End draining: the node serves clients again.

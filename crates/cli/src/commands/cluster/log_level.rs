@@ -12,7 +12,7 @@ use crate::terminal::output;
 /// Change a node's log level until it restarts.
 #[derive(Debug, Args)]
 pub(crate) struct LogLevel {
-    /// Id or admin address of the node.
+    /// ID or admin address of the node.
     #[arg(value_name = "NODE")]
     node: String,
     /// Level as in the setting `log.level`, such as `debug` or `info,holdfast_consensus=debug`.

@@ -16,7 +16,7 @@ pub(super) struct Guarded {
     /// Check the change and show the result, but do not apply it.
     #[arg(long, help_heading = "Change")]
     pub(super) validate_only: bool,
-    /// Change only if this is the current membership id, as shown by `cluster status`.
+    /// Change only if this is the current membership ID, as shown by `cluster status`.
     #[arg(long, value_name = "ID", value_parser = not_empty, help_heading = "Change")]
     expected_membership_id: Option<String>,
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(super) struct Guarded {
 }
 
 impl Guarded {
-    /// The membership id for the request. Empty: any.
+    /// The membership ID for the request. Empty: any.
     pub(super) fn expected_id(&self) -> String {
         self.expected_membership_id.clone().unwrap_or_default()
     }

@@ -13,7 +13,7 @@ use crate::terminal::exit::{Exit, Failure};
 pub(in crate::commands) struct Found {
     /// The node's admin address.
     pub(in crate::commands) address: String,
-    /// The node's id, as reported by the node or by the membership.
+    /// The node's ID, as reported by the node or by the membership.
     pub(in crate::commands) node_id: Option<u64>,
     /// The node's status.
     pub(in crate::commands) status: Result<v1::GetStatusResponse, ClientError>,
@@ -95,7 +95,7 @@ fn refuses(found: &Found) -> bool {
     matches!(&found.status, Err(error) if refusals.contains(&error.code))
 }
 
-/// The admin address of a node. `node` is its id or already the address.
+/// The admin address of a node. `node` is its ID or already the address.
 pub(in crate::commands) async fn address_of(
     client: &Client,
     global: &Global,
@@ -115,7 +115,7 @@ pub(in crate::commands) async fn address_of(
         })
 }
 
-/// Checks that an argument that is not an id is an address.
+/// Checks that an argument that is not an ID is an address.
 fn address(node: &str) -> Result<&str, Failure> {
     let port = node.trim_end_matches('/').rsplit_once(':').map(|(_, port)| port);
     if port.is_some_and(|port| port.parse::<u16>().is_ok()) {

@@ -13,7 +13,7 @@ use crate::terminal::exit::Failure;
 /// finished, promoting the member that was being removed undoes it.
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
-    /// Id of the learner.
+    /// ID of the learner.
     #[arg(value_name = "NODE")]
     node: u64,
     #[command(flatten)]

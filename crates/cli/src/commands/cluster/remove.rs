@@ -9,11 +9,11 @@ use crate::terminal::exit::Failure;
 
 /// Remove a member permanently.
 ///
-/// Its node id cannot be used again. Refused unless a majority of the remaining voters responds
+/// Its node ID cannot be used again. Refused unless a majority of the remaining voters responds
 /// now. If a replacement or promotion has not finished, removing the new node undoes it.
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Id of the member.
+    /// ID of the member.
     #[arg(value_name = "NODE")]
     node: u64,
     #[command(flatten)]

@@ -9,15 +9,15 @@ use crate::terminal::exit::Failure;
 
 /// Replace a member with a new node.
 ///
-/// The new node must be running, with this cluster's id and an empty data directory. It is added as
+/// The new node must be running, with this cluster's ID and an empty data directory. It is added as
 /// a learner, catches up, and then takes over the vote of the old member in one step. If the
 /// command times out first, run it again.
 #[derive(Debug, Args)]
 pub(crate) struct Replace {
-    /// Id of the member to remove.
+    /// ID of the member to remove.
     #[arg(value_name = "OLD")]
     old: u64,
-    /// Id of the new node. Must never have been used in this cluster.
+    /// ID of the new node. Must never have been used in this cluster.
     #[arg(value_name = "NEW")]
     new: u64,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use crate::terminal::exit::Failure;
 /// addresses, also those that stay the same.
 #[derive(Debug, Args)]
 pub(crate) struct SetAddresses {
-    /// Id of the member.
+    /// ID of the member.
     #[arg(value_name = "NODE")]
     node: u64,
     #[command(flatten)]

@@ -15,7 +15,7 @@ use crate::terminal::output;
 /// that it covers are deleted soon afterwards, unless a member still needs them.
 #[derive(Debug, Args)]
 pub(crate) struct Snapshot {
-    /// Id or admin address of the node. Default: all nodes that respond.
+    /// ID or admin address of the node. Default: all nodes that respond.
     #[arg(value_name = "NODE")]
     node: Option<String>,
     #[command(flatten)]

@@ -18,7 +18,7 @@ use crate::terminal::output;
 
 /// Show the nodes with their roles, progress, disk space, background work and alarms.
 ///
-/// Exits with code 5 if there is no known leader, and with 4 if two clusters have the same id.
+/// Exits with code 5 if there is no known leader, and with 4 if two clusters have the same ID.
 #[derive(Debug, Args)]
 pub(crate) struct Status {}
 

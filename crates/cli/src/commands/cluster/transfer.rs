@@ -11,7 +11,7 @@ use crate::terminal::output;
 /// Transfer leadership to another voter.
 #[derive(Debug, Args)]
 pub(crate) struct Transfer {
-    /// Id of the new leader. Default: the most up-to-date voter that responds and is not draining.
+    /// ID of the new leader. Default: the most up-to-date voter that responds and is not draining.
     #[arg(value_name = "NODE")]
     node: Option<u64>,
     #[command(flatten)]

@@ -43,7 +43,7 @@ impl Empty {
         let (client, mut emptied) = (global.client()?, 0);
         self.walk(&client, global, &mut emptied).await.map_err(|error| {
             let mut failure = Failure::from(error);
-            // The usual hint names a request id, and each account has its own.
+            // The usual hint names a request ID, and each account has its own.
             if emptied > 0 || failure.exit == Exit::UnknownOutcome {
                 failure.message += "; some items may be deleted already";
                 failure = failure.hint("run the same command again");

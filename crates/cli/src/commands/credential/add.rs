@@ -21,7 +21,7 @@ use crate::terminal::output;
 /// list of processes and in the shell's history. Adding a password ends the account's sessions.
 #[derive(Debug, Args)]
 pub(crate) struct Add {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use crate::terminal::output;
 /// List the credentials of an account, without their secrets, and its last logins.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]

@@ -11,10 +11,10 @@ use crate::terminal::output;
 /// Remove a credential permanently.
 #[derive(Debug, Args)]
 pub(crate) struct Revoke {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
-    /// Id of the credential, as `holdfast credential list` shows it.
+    /// ID of the credential, as `holdfast credential list` shows it.
     #[arg(value_name = "CREDENTIAL")]
     credential: String,
     #[command(flatten)]

@@ -19,7 +19,7 @@ use crate::terminal::output;
 /// Send the code to the identifier, for example as part of a link. `redeem-code` redeems it.
 #[derive(Debug, Args)]
 pub(crate) struct CreateCode {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// The identifier, such as email=ada@example.com.

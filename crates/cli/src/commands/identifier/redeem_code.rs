@@ -19,7 +19,7 @@ use crate::terminal::exit::Failure;
 /// of processes and in the shell's history.
 #[derive(Debug, Args)]
 pub(crate) struct RedeemCode {
-    /// Id of the account.
+    /// ID of the account.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     #[command(flatten)]

@@ -14,7 +14,7 @@ use crate::terminal::output;
 /// Needs --reason, which is stored in the change log.
 #[derive(Debug, Args)]
 pub(crate) struct Release {
-    /// Id of the account that had the identifier, as `holdfast identifier check` shows it.
+    /// ID of the account that had the identifier, as `holdfast identifier check` shows it.
     #[arg(value_name = "ACCOUNT")]
     account: String,
     /// The identifier, such as email=ada@example.com.

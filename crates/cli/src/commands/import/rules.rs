@@ -143,7 +143,7 @@ fn rules_in(path: &Path) -> Option<Value> {
 /// This also checks that accounts and rules are from the same cluster. They are on different ports
 /// (client and admin), so the user may have named two clusters by mistake. `seen` has the
 /// consistency token of the rules, which a node of another cluster refuses. If both clusters have
-/// the same id, the node waits in vain for the token's position, and the call fails. The mistake is
+/// the same ID, the node waits in vain for the token's position, and the call fails. The mistake is
 /// not noticed if the node's own log is longer.
 async fn is_empty(
     client: &Client,

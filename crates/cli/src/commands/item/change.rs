@@ -201,7 +201,7 @@ fn json_text(path: &Path) -> Result<String, Failure> {
 /// Delete an item, or all items of an account or the realm in a collection.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id of the account. Use `-` for a realm-owned collection, or to find the account by a unique
+    /// ID of the account. Use `-` for a realm-owned collection, or to find the account by a unique
     /// key.
     account: String,
     /// The collection.

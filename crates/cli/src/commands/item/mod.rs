@@ -55,7 +55,7 @@ pub(crate) async fn run(command: &Item, global: &Global) -> Result<(), Failure> 
 /// The arguments that name an item.
 #[derive(Debug, Args)]
 struct Named {
-    /// Id of the account. Use `-` for a realm-owned collection, or to find the account by a unique
+    /// ID of the account. Use `-` for a realm-owned collection, or to find the account by a unique
     /// key.
     account: String,
     /// The collection.

@@ -48,7 +48,7 @@ impl Get {
     }
 }
 
-/// Find an item by its key alone, and show it with the id and the state of its account.
+/// Find an item by its key alone, and show it with the ID and the state of its account.
 #[derive(Debug, Args)]
 pub(crate) struct Lookup {
     /// A collection with unique keys.
@@ -77,7 +77,7 @@ impl Lookup {
 /// List the items of an account, sorted by collection and key.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id of the account, or `-` for all accounts or a collection of the realm.
+    /// ID of the account, or `-` for all accounts or a collection of the realm.
     account: String,
     /// Only this collection. `_held` has the items that a legal hold keeps.
     #[arg(default_value = "-")]

@@ -20,8 +20,8 @@ const BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Run a transaction: check conditions, then change items and fields of up to 25 accounts
 /// atomically.
 ///
-/// The transaction is a request of ItemService/Transact as JSON. It may have ids in place of the
-/// names of accounts, and needs no `parent`. Its request id and context come from the options.
+/// The transaction is a request of ItemService/Transact as JSON. It may have IDs in place of the
+/// names of accounts, and needs no `parent`. Its request ID and context come from the options.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("transaction").required(true)))]
 pub(crate) struct Transact {

@@ -146,7 +146,7 @@ impl Import {
                     failure.message
                 );
                 if failure.exit == Exit::UnknownOutcome {
-                    // The usual hint names a request id, and each line has its own.
+                    // The usual hint names a request ID, and each line has its own.
                     failure.hint =
                         Some("import the same file again; existing items stay as they are".to_owned());
                 }

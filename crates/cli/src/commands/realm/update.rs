@@ -29,7 +29,7 @@ pub(crate) struct Update {
     /// How long a deleted account can be restored, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = time)]
     deletion_grace: Option<Time>,
-    /// Maximum age of a request id, such as 1h. Retries within this window are idempotent.
+    /// Maximum age of a request ID, such as 1h. Retries within this window are idempotent.
     #[arg(long, value_name = "TIME", value_parser = time)]
     request_window: Option<Time>,
     /// Maximum size of an account record.

@@ -233,7 +233,7 @@ fn addresses(identifiers: &Value) -> Value {
     all.map(|one| one["value"].clone()).collect()
 }
 
-/// This conflict may concern any account. No account has the id `*`.
+/// This conflict may concern any account. No account has the ID `*`.
 fn print_unseen(global: &Global, collection: &str) -> Result<(), Failure> {
     let field = format!("items.{collection}");
     let message = "the collection had no feed, so the job's changes in it cannot be found";

@@ -10,13 +10,13 @@ use crate::terminal::sent;
 
 impl From<ClientError> for Failure {
     fn from(mut error: ClientError) -> Self {
-        // The client does not know whether a request id was used before, and then considers the
+        // The client does not know whether a request ID was used before, and then considers the
         // outcome unknown.
         if error.request_id.as_deref().is_some_and(sent::is_new) && error.had_no_effect() {
             error.outcome = Outcome::NotApplied;
         }
         let clock = clock_error(&error);
-        // The cluster refused a request id that was generated just now, so nothing was applied.
+        // The cluster refused a request ID that was generated just now, so nothing was applied.
         let exit = if clock.is_some() {
             Exit::Usage
         } else {
@@ -74,10 +74,10 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Up to this age, a request id counts as generated for the call that failed.
+/// Up to this age, a request ID counts as generated for the call that failed.
 const JUST_DRAWN_MS: u64 = 120_000;
 
-/// What to do if the cluster considers a newly generated request id too old or too new. The id
+/// What to do if the cluster considers a newly generated request ID too old or too new. The ID
 /// contains the time of this machine's clock.
 fn clock_error(error: &ClientError) -> Option<String> {
     // The cluster has found its own clock at fault.
@@ -223,7 +223,7 @@ mod tests {
                 .unwrap()
                 .contains("clock is fast")
         );
-        // An id from yesterday really is old, so the clock is not the cause.
+        // An ID from yesterday really is old, so the clock is not the cause.
         let old = RequestId::from_parts(holdfast_types::Millis(drawn_now.birth().0 - 86_400_000), [0; 10]);
         assert_eq!(hint("REQUEST_ID_EXPIRED", old), None);
     }

@@ -1,7 +1,8 @@
-//! Holds one kind of bulk work to the budget's width.
+//! Throttles one kind of bulk work to the budget's width.
 //!
-//! The time in a step is a debt, which is paid off at the rate of the width. The next step begins
-//! when there is no debt. Lanes are separate, so that a long step of one kind holds up no other.
+//! This is a leaky bucket. The time spent in steps is a debt, which drains at the rate of the
+//! width. The next step begins when the debt is zero. Each lane has its own debt, so a long step of
+//! one kind does not delay the others.
 
 use std::time::Duration;
 
@@ -13,15 +14,16 @@ use tokio::time::Instant;
 use super::steering::WIDTH_MIN;
 use super::{Budget, PERIOD};
 
-/// From this width on, steps may be prepared before it is their turn.
-const WIDE: f64 = 4.0;
-/// The share of the time that long steps have beside requests. Each step of a pass deletes many
-/// files, and some disks delay syncs after that. With a larger share, too many requests meet it.
+/// From this width on, a step may be prepared ahead of its turn.
+const PREPARE_AHEAD_WIDTH: f64 = 4.0;
+/// The fraction of the time that long steps get while the node serves requests. Each step of an
+/// erasure compaction deletes many files, and some disks delay syncs after that. A larger fraction
+/// would delay too many requests.
 const LONG_STEPS_WIDTH: f64 = 0.45;
-/// Timers are late by up to a millisecond. This much unused time makes up for it, seconds.
+/// The most unused time that a lane may save up, in seconds. It compensates for late timers.
 const CREDIT_MAX: f64 = 0.002;
 
-/// Adds up the time in steps.
+/// Accumulates the time spent in steps.
 pub(super) struct Meter {
     running: usize,
     seconds: f64,
@@ -37,7 +39,7 @@ impl Meter {
         }
     }
 
-    /// Adds the time since the last call, less that of `allowed` steps.
+    /// Adds the step time since the last call, minus the time of `allowed` concurrent steps.
     fn advance(&mut self, allowed: f64) -> &mut Self {
         let now = Instant::now();
         self.seconds += (self.running as f64 - allowed) * (now - self.since).as_secs_f64();
@@ -45,27 +47,27 @@ impl Meter {
         self
     }
 
-    /// Returns the sum, and begins a new one.
+    /// Returns the accumulated seconds, and resets them.
     pub(super) fn take(&mut self) -> f64 {
         std::mem::take(&mut self.advance(0.0).seconds)
     }
 }
 
-/// One kind of bulk work.
+/// The throttle for one kind of bulk work.
 pub struct Lane {
     width_min: f64,
-    /// It does not apply on an idle node.
+    /// The upper limit of the width. An idle node ignores it.
     width_max: f64,
-    /// In seconds. A step that runs up more has waited, for example for an election.
+    /// The cap on the debt, in seconds. A longer step was blocked, for example by an election.
     debt_max: f64,
     debt: Mutex<Meter>,
-    /// Keeps the steps that wait in order.
+    /// Keeps waiting steps in FIFO order.
     queue: tokio::sync::Mutex<()>,
     ended: Notify,
 }
 
 impl Lane {
-    /// For work that may take as long as it has to.
+    /// A lane for work without a deadline.
     pub fn deferrable() -> Self {
         Lane {
             width_min: WIDTH_MIN,
@@ -77,7 +79,7 @@ impl Lane {
         }
     }
 
-    /// For work that must end in time, such as an erasure.
+    /// A lane for work that must finish in time, such as an erasure. It has a higher minimum width.
     pub fn with_deadline() -> Self {
         Lane {
             width_min: 0.2,
@@ -85,8 +87,8 @@ impl Lane {
         }
     }
 
-    /// The same for steps that work for seconds. They cannot give way once they have begun, so the
-    /// latency of one period says little about them. They get a fixed share of the time.
+    /// A lane for steps that run for seconds. They cannot yield once they have begun, so the
+    /// latency of one period says little about them. They get a fixed fraction of the time.
     pub fn with_long_steps() -> Self {
         Lane {
             width_min: LONG_STEPS_WIDTH,
@@ -104,8 +106,8 @@ impl Lane {
         }
     }
 
-    /// Brings the debt up to date. `then` also gets this lane's width.
-    fn settle<T>(&self, budget: &Budget, then: impl FnOnce(&mut Meter, f64) -> T) -> T {
+    /// Updates the debt, then calls `then` with the debt and this lane's width.
+    fn with_debt<T>(&self, budget: &Budget, then: impl FnOnce(&mut Meter, f64) -> T) -> T {
         let (mut width, mut debt) = (budget.width(), self.debt.lock());
         if width.is_finite() {
             width = width.clamp(self.width_min, self.width_max);
@@ -117,8 +119,8 @@ impl Lane {
     }
 }
 
-/// The right to take one step. It counts until it is dropped. Its holder must not wait for another
-/// step of the same lane.
+/// Permission to run one step, which is timed until this is dropped. The holder must not wait for
+/// another step of the same lane.
 pub struct Turn<'b> {
     budget: &'b Budget,
     lane: Option<&'b Lane>,
@@ -143,21 +145,21 @@ impl Budget {
             debt.running += 1;
             None
         };
-        while let Some(rest) = lane.settle(self, begin_or_rest) {
+        while let Some(rest) = lane.with_debt(self, begin_or_rest) {
             reached!("budget.step-waited");
             drop(tokio::time::timeout(rest, lane.ended.notified()).await);
         }
         self.begin(Some(lane))
     }
 
-    /// A turn outside the lanes, for a step that waits for another one. `None`: there is no budget
-    /// to spare for that.
+    /// A turn outside the lanes, to prepare a step while it waits for the previous one. `None`: the
+    /// budget is too tight for that.
     pub fn early_turn(&self) -> Option<Turn<'_>> {
-        let has_room = self.width() >= WIDE && self.used.lock().running < self.steps_max();
+        let has_room = self.width() >= PREPARE_AHEAD_WIDTH && self.used.lock().running < self.steps_max();
         has_room.then(|| self.begin(None))
     }
 
-    /// More steps at once would only take memory.
+    /// The limit of concurrent steps. More would only use memory.
     fn steps_max(&self) -> usize {
         self.cores + 3
     }
@@ -172,7 +174,7 @@ impl Drop for Turn<'_> {
     fn drop(&mut self) {
         self.budget.used.lock().advance(0.0).running -= 1;
         if let Some(lane) = self.lane {
-            lane.settle(self.budget, |debt, _| debt.running -= 1);
+            lane.with_debt(self.budget, |debt, _| debt.running -= 1);
             lane.ended.notify_one();
         }
     }

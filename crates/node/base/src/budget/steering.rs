@@ -1,10 +1,10 @@
-//! Chooses the width of bulk work by what it does to requests.
+//! The controller that sets the width of bulk work from its effect on request latency.
 //!
-//! Bulk work can delay a request at a core, at the disk, in the log or at a follower. All of that
-//! shows in the request's latency, so that is the signal. As in TCP's congestion control for
+//! Bulk work can delay a request at a core, at the disk, in the log or at a follower. Every such
+//! delay shows in the request's latency, so that is the signal. As in TCP's congestion control for
 //! background transfers (LEDBAT), it is compared with the latency while there is little bulk work.
-//! That latency changes with the load, so a period at the least width measures it again every few
-//! seconds.
+//! This baseline changes with the load, so every few seconds a *probe* period at the minimum width
+//! measures it again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,31 +14,33 @@ use tokio::time::Instant;
 
 use super::Budget;
 
-/// How often the width is chosen.
+/// How often the width is adjusted.
 pub const PERIOD: Duration = Duration::from_millis(200);
 /// After this many periods without a request, the node is idle.
 const IDLE_PERIODS: u32 = 5;
-/// One of this many periods with bulk work has the least width.
+/// While bulk work runs, one in this many periods is a probe at the minimum width.
 const PROBE_PERIODS: u32 = 25;
-/// The width with which bulk work begins beside requests.
-const WIDTH_FIRST: f64 = 0.5;
-/// The least width.
+/// The initial width on a node that serves requests.
+const WIDTH_INITIAL: f64 = 0.5;
+/// The minimum width.
 pub(super) const WIDTH_MIN: f64 = 0.05;
-/// The width settles where requests take this many times as long as usual.
-const SLOWDOWN_AIM: f64 = 1.7;
-/// The most by which one period multiplies or divides the width. It rises as fast as it falls, so
-/// that a flush or a slow sync does not hold bulk work back for seconds.
+/// The target ratio of request latency to its baseline.
+const SLOWDOWN_TARGET: f64 = 1.7;
+/// The largest factor by which the width changes in one period. It rises as fast as it falls, so
+/// that a flush or a slow sync does not throttle bulk work for seconds.
 const CHANGE_MAX: f64 = 1.6;
-/// What a client waits in any case. Without it, differences that no client notices would count.
-const TRAVEL: Duration = Duration::from_micros(200);
-/// The part of its cores that a follower gives to bulk work while it applies changes. The leader's
-/// writes wait for it, and it cannot see their latency.
+/// The assumed network round trip, added to each latency. Without it, the controller would react to
+/// differences that no client notices.
+const ROUND_TRIP: Duration = Duration::from_micros(200);
+/// The fraction of its cores that a follower gives to bulk work while it applies writes. The
+/// leader's writes wait for the follower, which cannot see their latency.
 const FOLLOWER_SHARE: f64 = 0.25;
 
-/// The latencies of this period: those of all changes, then those of each method's reads.
+/// The latencies of the current period: one counter for all writes, then one per read method.
 ///
-/// Each has a count in its low half, and the sum of cube roots in its high half. That average
-/// notices a slow tenth of the requests, but not a single one.
+/// Each counter has the request count in its low 32 bits, and the sum of the cube roots of the
+/// latencies in its high 32 bits. Such a mean reacts to a slow tenth of the requests, but not to a
+/// single outlier.
 pub(super) struct Latencies(Vec<AtomicU64>);
 
 impl Latencies {
@@ -47,11 +49,11 @@ impl Latencies {
     }
 
     pub(super) fn add(&self, kind: usize, time: Duration) {
-        let root = ((time + TRAVEL).as_nanos() as f64).cbrt().round() as u64;
+        let root = ((time + ROUND_TRIP).as_nanos() as f64).cbrt().round() as u64;
         self.0[kind].fetch_add((root << 32) + 1, Ordering::Relaxed);
     }
 
-    /// The count and the average root of each kind.
+    /// Takes the request count and the mean cube root of each counter. `None`: no requests.
     fn take(&self) -> impl Iterator<Item = Option<(f64, f64)>> {
         self.0.iter().map(|kind| {
             let both = kind.swap(0, Ordering::Relaxed);
@@ -61,23 +63,23 @@ impl Latencies {
     }
 }
 
-/// What limits the width besides requests.
+/// The inputs besides request latency that limit the width.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Conditions {
     /// See [`Engine::backlog`](holdfast_storage::engine::Engine::backlog).
     pub backlog: f64,
-    /// Whether this node applies the changes of another leader.
+    /// Whether this node is a follower that is applying writes.
     pub follows_changes: bool,
 }
 
-/// What is remembered from one period to the next.
+/// The controller's state between two periods.
 pub struct Steering {
-    /// The usual average of each kind in [`Latencies`].
-    usual: Vec<Option<f64>>,
-    /// The width that requests allow.
+    /// The baseline latency for each counter in [`Latencies`].
+    baseline: Vec<Option<f64>>,
+    /// The width that request latency allows, before the other limits.
     width: f64,
-    /// Whether the last period had the least width.
-    was_least: bool,
+    /// Whether the last period ran at the minimum width.
+    was_minimum: bool,
     busy_periods: u32,
     idle_periods: u32,
     since: Instant,
@@ -86,9 +88,9 @@ pub struct Steering {
 impl Default for Steering {
     fn default() -> Self {
         Steering {
-            usual: vec![None; methods::ALL.len() + 1],
-            width: WIDTH_FIRST,
-            was_least: false,
+            baseline: vec![None; methods::ALL.len() + 1],
+            width: WIDTH_INITIAL,
+            was_minimum: false,
             busy_periods: 0,
             idle_periods: IDLE_PERIODS,
             since: Instant::now(),
@@ -107,12 +109,12 @@ impl Steering {
         budget.width.store(width.to_bits(), Ordering::Relaxed);
     }
 
-    /// `used`: how many steps were in progress on average.
+    /// Computes the next width. `used` is the average number of steps that were running.
     fn next(&mut self, latencies: &Latencies, used: f64, cores: f64, conditions: Conditions) -> f64 {
-        let is_unused = used < WIDTH_MIN && !self.was_least;
+        let is_unused = used < WIDTH_MIN && !self.was_minimum;
         // Lanes with a deadline use more than the minimum.
-        let is_calm = is_unused || (self.was_least && used < WIDTH_FIRST);
-        let slowdown = self.slowdown(latencies, is_calm);
+        let is_baseline_period = is_unused || (self.was_minimum && used < WIDTH_INITIAL);
+        let slowdown = self.slowdown(latencies, is_baseline_period);
         let was_probe = self.busy_periods == PROBE_PERIODS;
         self.busy_periods = if is_unused {
             0
@@ -122,11 +124,11 @@ impl Steering {
         self.idle_periods = slowdown.map_or(self.idle_periods.saturating_add(1), |_| 0);
         let is_idle = self.idle_periods >= IDLE_PERIODS;
         let width = match slowdown {
-            _ if is_idle => WIDTH_FIRST,
-            _ if is_unused => (self.width * 1.25).min(WIDTH_FIRST),
+            _ if is_idle => WIDTH_INITIAL,
+            _ if is_unused => (self.width * 1.25).min(WIDTH_INITIAL),
             Some(slowdown) if !was_probe => {
-                let change = (SLOWDOWN_AIM / slowdown).clamp(CHANGE_MAX.recip(), CHANGE_MAX);
-                // A width that was not used is not known to be harmless.
+                let change = (SLOWDOWN_TARGET / slowdown).clamp(CHANGE_MAX.recip(), CHANGE_MAX);
+                // Only a width that was actually used is known to be harmless.
                 self.width.min(used.max(WIDTH_MIN) * CHANGE_MAX) * change
             }
             _ => self.width,
@@ -139,30 +141,30 @@ impl Steering {
             (conditions.backlog > 0.0).then(|| 2.0 * cores * (1.0 - conditions.backlog).max(0.0).powi(3)),
         ];
         let width = limits.into_iter().flatten().fold(f64::INFINITY, f64::min);
-        self.was_least = width <= WIDTH_MIN;
+        self.was_minimum = width <= WIDTH_MIN;
         width.max(WIDTH_MIN)
     }
 
-    /// How many times as long as usual the requests took. `None`: there were none.
-    fn slowdown(&mut self, latencies: &Latencies, is_calm: bool) -> Option<f64> {
+    /// The ratio of this period's latency to the baseline. `None`: there were no requests.
+    fn slowdown(&mut self, latencies: &Latencies, is_baseline_period: bool) -> Option<f64> {
         let (mut requests, mut sum) = (0.0, 0.0);
-        // Beside bulk work, calm periods are rare, so a quick one counts for more. A slow one
-        // counts for less, because the last steps or their compaction may have caused it. So a
-        // lasting rise takes up to two minutes to become usual.
+        // While bulk work runs, baseline samples are rare, so a fast one gets more weight. A slow
+        // one gets less, because the last steps or their compaction may have caused it. So a
+        // lasting rise takes up to two minutes to become the baseline.
         let (down, up) = if self.busy_periods > 0 {
             (0.5, 0.125)
         } else {
             (0.25, 0.25)
         };
-        for (seen, usual) in latencies.take().zip(&mut self.usual) {
+        for (seen, baseline) in latencies.take().zip(&mut self.baseline) {
             let Some((count, average)) = seen else { continue };
-            if is_calm {
-                let usual = usual.get_or_insert(average);
-                *usual += (average - *usual) * if average < *usual { down } else { up };
+            if is_baseline_period {
+                let baseline = baseline.get_or_insert(average);
+                *baseline += (average - *baseline) * if average < *baseline { down } else { up };
             }
             requests += count;
-            // Unknown requests count as slow, until they are seen at the least width.
-            sum += count * usual.map_or(2.0, |usual| average / usual);
+            // Requests without a baseline count as slow until a probe has measured them.
+            sum += count * baseline.map_or(2.0, |baseline| average / baseline);
         }
         (requests > 0.0).then(|| (sum / requests).powi(3))
     }
@@ -187,7 +189,7 @@ mod tests {
     #[test]
     fn bulk_work_gets_what_requests_can_spare() {
         let mut steering = Steering::default();
-        // The work began before the requests, which then become slower and faster by themselves.
+        // Bulk work began first. The latency of requests then changes for unrelated reasons.
         for alone_ms in [5.0, 50.0, 5.0] {
             let widths = widths(&mut steering, alone_ms, 2.0);
             let most = widths.iter().copied().fold(0.0, f64::max);
@@ -208,13 +210,13 @@ mod tests {
 
     #[test]
     fn the_width_comes_back_soon_after_a_disturbance() {
-        // A pass uses nothing while it rests after a long step.
+        // An erasure compaction uses no width while it pauses after a long step.
         for (share, periods) in [(1.0, 6), (0.0, 12)] {
             let mut steering = Steering::default();
             after(&mut steering, 5, 5, 0.0);
             assert_eq!(after(&mut steering, 5, 100, 1.0), WIDTH_MIN);
             let width = after(&mut steering, periods, 5, share);
-            assert!(width >= WIDTH_FIRST, "{share}: {width}");
+            assert!(width >= WIDTH_INITIAL, "{share}: {width}");
         }
     }
 
@@ -253,7 +255,7 @@ mod tests {
             latencies.add(0, Duration::from_millis(1));
             assert_eq!(
                 steering.next(&latencies, 0.0, 8.0, Conditions::default()),
-                WIDTH_FIRST
+                WIDTH_INITIAL
             );
         }
     }

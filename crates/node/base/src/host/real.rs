@@ -1,4 +1,4 @@
-//! What the operating system tells about the machine and this process.
+//! The core count and the process statistics, from the operating system.
 
 /// The number of cores to use. `worker_threads` is the setting with this name.
 pub fn cores(worker_threads: usize) -> usize {

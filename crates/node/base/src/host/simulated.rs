@@ -3,18 +3,20 @@
 use crate::budget::Priority;
 use crate::lifecycle::Tasks;
 
+/// A fixed core count, so that a run does not depend on the machine.
 pub fn cores(_worker_threads: usize) -> usize {
     4
 }
 
-/// Simulated nodes share a process, and must not depend on it.
+/// Always `None`: simulated nodes share one process, and must not depend on it.
 pub fn process_file(_name: &str) -> Option<String> {
     None
 }
 
-pub fn give_way() {}
+/// Does nothing, because a simulation has only one thread.
+pub fn yield_cpu() {}
 
-/// A simulation has only one thread, so callers compute in place.
+/// A simulation has only one thread, so computations run inline.
 pub struct Threads;
 
 impl Threads {

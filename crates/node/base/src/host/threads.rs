@@ -1,16 +1,16 @@
-//! The threads on which bulk work computes, so that it holds up no thread that serves calls.
+//! The thread pools for bulk work, which keep it off the threads that serve calls.
 //!
-//! Most have a lower priority than those. If requests need all CPUs, the kernel gives these threads
-//! only a small share. This also holds between several nodes on one machine, unless the kernel
-//! divides the CPUs among services or sessions first.
+//! One pool has a lower OS priority. If requests need all CPUs, the kernel gives its threads only a
+//! small share. This also holds between several nodes on one machine, unless the kernel divides the
+//! CPUs among services or sessions first.
 //!
-//! A thread with a low priority must not delay requests by holding a lock for long. So there are
+//! A low-priority thread that holds a lock can delay requests (priority inversion). So there are
 //! two rules:
 //!
-//! - Callers open the views, and close them after the last piece. Both take locks that the writer
-//!   needs.
-//! - A thread lets others run after each piece and in [`give_way`], when it holds no lock. So it is
-//!   rarely interrupted while it has one of RocksDB's short locks.
+//! - Callers open and close storage views on their own threads. Both operations take locks that the
+//!   writer needs.
+//! - A thread yields after each job and in [`yield_cpu`], when it holds no lock. So it is rarely
+//!   preempted while it holds one of RocksDB's short locks.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,33 +25,33 @@ use tokio::sync::oneshot;
 use crate::budget::Priority;
 use crate::lifecycle::Tasks;
 
-/// By how much the nice value of threads with a low priority is higher. With 10, such a thread gets
-/// a tenth of the CPU time of any other one if both always have work.
+/// The nice increment of low-priority threads. With 10, such a thread gets a tenth of the CPU time
+/// of a normal one if both are always runnable.
 const NICE: i32 = 10;
 
-/// A piece gives way only for this long. Otherwise it would hardly advance while all CPUs are busy.
-const PATIENCE: Duration = Duration::from_millis(20);
+/// A job yields only during this initial time. Otherwise it would starve while all CPUs are busy.
+const YIELD_WINDOW: Duration = Duration::from_millis(20);
 
 thread_local! {
-    /// When this thread began its piece. `None`: it does not have a low priority.
+    /// When this thread began its current job. `None`: it is not a low-priority thread.
     static BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// On a thread with a low priority, lets other threads use the CPU now. The kernel would make them
-/// wait for its next tick. The caller must hold no lock.
-pub fn give_way() {
-    if BEGAN.get().is_some_and(|began| began.elapsed() < PATIENCE) {
+/// On a low-priority thread, yields the CPU now. Otherwise other threads would wait for the
+/// kernel's next tick. The caller must hold no lock.
+pub fn yield_cpu() {
+    if BEGAN.get().is_some_and(|began| began.elapsed() < YIELD_WINDOW) {
         thread::yield_now();
     }
 }
 
-/// A piece of a step.
-type Piece = Box<dyn FnOnce() + Send>;
+/// One short computation of a step.
+type Job = Box<dyn FnOnce() + Send>;
 
-/// They end when this is dropped.
+/// The two thread pools. The threads exit when this is dropped.
 pub struct Threads {
-    low: mpsc::Sender<Piece>,
-    normal: mpsc::Sender<Piece>,
+    low: mpsc::Sender<Job>,
+    normal: mpsc::Sender<Job>,
     tasks: Tasks,
 }
 
@@ -64,7 +64,7 @@ impl Threads {
         }
     }
 
-    /// Lends `state` to a thread that reads a piece. Returns the state and the result.
+    /// Runs `read` on a pool thread, and returns the state and the result.
     pub(crate) async fn run<S, T>(
         &self,
         priority: Priority,
@@ -75,7 +75,7 @@ impl Threads {
         S: Send + 'static,
         T: Send + 'static,
     {
-        // Such a runtime may have simulated time, which would race ahead of another thread.
+        // A single-threaded runtime may have paused time, which would race ahead of a pool thread.
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let read = read(&mut state);
             tokio::task::yield_now().await;
@@ -83,7 +83,7 @@ impl Threads {
         }
         let (sender, result) = oneshot::channel();
         let running = self.tasks.enter();
-        let piece: Piece = Box::new(move || {
+        let job: Job = Box::new(move || {
             let read = read(&mut state);
             // This fails if the caller no longer waits.
             let _ = sender.send((state, read));
@@ -93,20 +93,20 @@ impl Threads {
             Priority::Lowest | Priority::Scheduled | Priority::Low => &self.low,
             Priority::Normal => &self.normal,
         };
-        if let Err(mpsc::SendError(piece)) = threads.send(piece) {
+        if let Err(mpsc::SendError(job)) = threads.send(job) {
             // No thread could be started.
-            piece();
+            job();
         }
         result.await.expect("a step of bulk work has panicked")
     }
 }
 
-/// Starts threads that carry out the pieces sent to them.
-fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
-    let (sender, pieces) = mpsc::channel();
-    let pieces = Arc::new(Mutex::new(pieces));
+/// Starts a pool of threads that run the jobs sent to the returned channel.
+fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Job> {
+    let (sender, jobs) = mpsc::channel();
+    let jobs = Arc::new(Mutex::new(jobs));
     for _ in 0..threads {
-        let pieces = pieces.clone();
+        let jobs = jobs.clone();
         let started = thread::Builder::new().name(name.to_owned()).spawn(move || {
             // On Linux, this changes only the calling thread.
             if nice > 0
@@ -114,7 +114,7 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
             {
                 tracing::warn!(%error, "bulk work cannot get a lower priority than requests");
             }
-            carry_out(&pieces, nice > 0);
+            run_jobs(&jobs, nice > 0);
         });
         if let Err(error) = started {
             tracing::warn!(%error, "cannot start a thread for bulk work");
@@ -123,14 +123,14 @@ fn start_threads(name: &str, threads: usize, nice: i32) -> mpsc::Sender<Piece> {
     sender
 }
 
-fn carry_out(pieces: &Mutex<mpsc::Receiver<Piece>>, is_low: bool) {
+fn run_jobs(jobs: &Mutex<mpsc::Receiver<Job>>, is_low: bool) {
     loop {
-        let next = pieces.lock().recv();
-        let Ok(piece) = next else { return };
+        let next = jobs.lock().recv();
+        let Ok(job) = next else { return };
         BEGAN.set(is_low.then(Instant::now));
         // After a panic, the caller gets no result and panics as well.
-        drop(catch_unwind(AssertUnwindSafe(piece)));
-        // A thread that yields loses the rest of its time slice, so urgent steps would fall behind.
+        drop(catch_unwind(AssertUnwindSafe(job)));
+        // Only low-priority threads yield: losing the time slice would slow down urgent steps.
         if is_low {
             thread::yield_now();
         }

@@ -1,4 +1,4 @@
-//! Refuses calls with a certificate that is revoked or out of date.
+//! Refuses calls with a certificate that is revoked or outside its validity period.
 //!
 //! This is checked for each call and not in the handshake, for two reasons. A connection may be
 //! older than the revocation or the expiry. And an error of a call can name its cause in every
@@ -6,7 +6,7 @@
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_transport::Presented;
+use holdfast_node_transport::PeerCertificate;
 use holdfast_types::Millis;
 use holdfast_wire::convert::access::CALLER_BYTES_MAX;
 use holdfast_wire::convert::time;
@@ -20,7 +20,7 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
         return Ok(());
     };
     let rules = rules::enforced(shard)?;
-    // A pattern could give it roles, and no rule could take them away again.
+    // A pattern could grant roles to an overlong name, and no rule could name it to revoke them.
     if call.caller.as_str().len() > CALLER_BYTES_MAX
         && rules
             .as_ref()
@@ -45,8 +45,13 @@ pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
 }
 
 /// Why a certificate is refused. `revoked`: when it was revoked.
-fn refusal(name: &str, certificate: &Presented, revoked: Option<Millis>, now: Millis) -> Option<Problem> {
-    let Presented {
+fn refusal(
+    name: &str,
+    certificate: &PeerCertificate,
+    revoked: Option<Millis>,
+    now: Millis,
+) -> Option<Problem> {
+    let PeerCertificate {
         serial,
         valid_from,
         valid_until,
@@ -88,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_certificate_the_cause_and_the_date() {
-        let certificate = Presented {
+        let certificate = PeerCertificate {
             serial: SerialNumber::from_bytes(&[0x4f]),
             valid_from: Millis(10_000),
             valid_until: Millis(20_000),

@@ -1,4 +1,5 @@
-//! Refuses calls with a token that has ended, or that the cluster cannot give roles to.
+//! Refuses calls with an expired token, and all token callers while the cluster cannot give them
+//! roles.
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::{Shard, rules};
@@ -7,7 +8,7 @@ use holdfast_wire::status::{Problem, Reason};
 
 use crate::call::Call;
 
-/// Goes by the caller's name, because a forwarded call has nothing else of its token.
+/// Recognises token callers by their name, because a forwarded call does not carry its token.
 pub(super) fn check(shard: &Shard, call: &Call) -> Result<(), Failure> {
     let name = call.caller.as_str();
     if !name.starts_with(TOKEN_CALLER) {

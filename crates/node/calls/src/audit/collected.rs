@@ -1,4 +1,4 @@
-//! The records of a node that do not belong to a step yet.
+//! The bounded buffer of audit records that are not batched yet.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +6,26 @@ use holdfast_types::{AuditEntry, AuditGroup, AuditKind, AuditedCall};
 
 /// Maximum number of records that are stored in one log entry.
 const PART_RECORDS_MAX: usize = 2_000;
-/// Approximate maximum size of their texts, bytes.
+/// The approximate size limit for the records of one log entry, in bytes.
 const PART_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of parts in memory.
 const PARTS_MAX: usize = 32;
 
-/// The records since the last step.
+/// The records since the last flush.
 #[derive(Debug, Default)]
-pub(super) struct Collected {
+pub(super) struct RecordBuffer {
     parts: Vec<Part>,
-    /// Records for which there was no space.
+    /// The number of records that were dropped because the buffer was full.
     lost: u64,
 }
 
-/// The records of one step.
+/// The records of one batch.
 #[derive(Debug, Default)]
 pub(super) struct Part {
     groups: BTreeMap<(AuditKind, AuditedCall), Vec<AuditEntry>>,
     /// The number of records.
     pub(super) records: usize,
-    /// The approximate size of their texts.
+    /// The approximate size of the records, in bytes.
     bytes: usize,
 }
 
@@ -44,9 +44,9 @@ impl Part {
     }
 }
 
-impl Collected {
-    /// Adds a record. A call that follows an equal one only raises its count, so a client that
-    /// repeats a refused call does not fill the log.
+impl RecordBuffer {
+    /// Adds a record. A duplicate of the previous record only increments its count, so a client
+    /// that retries a refused call does not fill the log.
     pub(super) fn add(&mut self, kind: AuditKind, call: AuditedCall, entry: AuditEntry) {
         if self.parts.last().is_none_or(Part::is_full) {
             if self.parts.len() >= PARTS_MAX {
@@ -91,7 +91,7 @@ impl Collected {
 mod tests {
     use super::*;
 
-    fn read(collected: &mut Collected, caller: &str, account: &str) {
+    fn read(collected: &mut RecordBuffer, caller: &str, account: &str) {
         let call = AuditedCall {
             caller: caller.into(),
             ..AuditedCall::default()
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn equal_calls_are_counted() {
-        let mut collected = Collected::default();
+        let mut collected = RecordBuffer::default();
         for (caller, account) in [
             ("a", "ann"),
             ("a", "ann"),
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn memory_is_limited_and_losses_are_counted() {
-        let mut collected = Collected::default();
+        let mut collected = RecordBuffer::default();
         for number in 0..PART_RECORDS_MAX * PARTS_MAX + 5 {
             read(&mut collected, "a", &number.to_string());
         }

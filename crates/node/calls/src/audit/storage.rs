@@ -27,7 +27,10 @@ impl OnLeader<Calls> for AuditStep {
         let feature = self.parts.iter().filter_map(kind_of).map(super::feature_of).max();
         feature_level::ensure(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline).await?;
         let stored = calls.writer.change("the audit log", Basis::Applied, |view| {
-            Ok(Decision::write(rows(&calls.shard, view, &self)?, AuditReply {}))
+            Ok(Decision::write(
+                mutation_for(&calls.shard, view, &self)?,
+                AuditReply {},
+            ))
         });
         Ok(stored.await?.value)
     }
@@ -37,8 +40,8 @@ fn kind_of(part: &AuditPart) -> Option<AuditKind> {
     u8::try_from(part.kind).ok().and_then(AuditKind::from_u8)
 }
 
-/// The rows of a step.
-fn rows(
+/// The mutation that stores a batch of records.
+fn mutation_for(
     shard: &Shard,
     view: &Arc<dyn View>,
     step: &AuditStep,

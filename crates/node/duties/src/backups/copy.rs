@@ -12,7 +12,7 @@ use futures::{StreamExt, stream};
 use holdfast_backup::{Key, Manifest, Pace, Place, Reserved, Source, Writer, scheduled_name, time_text};
 use holdfast_consensus::StateExport;
 use holdfast_markers::{reached, unlucky};
-use holdfast_node_base::budget::{Priority, give_way};
+use holdfast_node_base::budget::{Priority, yield_cpu};
 use holdfast_node_config::BackupSection;
 use holdfast_node_shard::{SHARD, size_of};
 use holdfast_storage::engine::{EngineError, View};
@@ -158,7 +158,7 @@ impl<'c> Copier<'c> {
             if unlucky!("backup.interrupted") {
                 return Err(Problem::Interrupted);
             }
-            let read = |export: &mut Box<StateExport>| export.next_chunk_with(&give_way);
+            let read = |export: &mut Box<StateExport>| export.next_chunk_with(&yield_cpu);
             let (export, chunk) = streams.node.budget.run(Priority::Scheduled, export, read).await;
             let chunk = chunk.map_err(|error| match error {
                 EngineError::NotKept { .. } => Problem::ViewLost(error),

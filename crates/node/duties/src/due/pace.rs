@@ -1,28 +1,29 @@
-//! Makes expired items go as fast as new ones come.
+//! Paces item cleanup, so that expired items are removed as fast as new ones are written.
 //!
-//! Bulk work gets only what requests can spare. That is too little for expiry on a busy node, whose
-//! disk would fill up. So each item that clients write owes the removal of two. While usual steps
-//! do not pay that debt, steps are urgent, and slow those clients down.
+//! Bulk work gets only the capacity that requests leave. That is too little for expiry on a busy
+//! node, whose disk would fill up. So each item that clients write adds a debt of two removals.
+//! While normal steps do not pay off that debt, steps become urgent, which slows those clients
+//! down.
 
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
 
 use super::{ENTRIES_MAX, TOGETHER};
 
-/// How many items go for each one that comes. The surplus makes up for the pauses between rounds.
+/// How many items are removed for each one written. The surplus covers the pauses between rounds.
 const SURPLUS: usize = 2;
-/// The most passes in an urgent step. This bounds its memory.
-const PASSES_MAX: usize = ENTRIES_MAX * TOGETHER;
-/// The most debt. It bounds the time for which clients are slowed down after a long wait.
+/// The most cleanups in an urgent step. This bounds its memory.
+const CLEANUPS_MAX: usize = ENTRIES_MAX * TOGETHER;
+/// The cap on the debt. It bounds the time for which clients are slowed down after a long wait.
 const OWED_MAX: usize = 100_000;
 
-/// The size of the next step.
+/// Computes the size of the next cleanup step.
 pub(super) struct Pace {
     /// The count of written items when the last step began.
     written: u64,
-    /// The items that are still to be removed for them.
+    /// The debt: how many items must still be removed to keep up with the writes.
     owed: usize,
-    /// The passes in that step, and the items that they removed.
-    passes: usize,
+    /// The number of cleanups in the last step, and of the items that they removed.
+    cleanups: usize,
     items: usize,
     /// The most log entries that a deadline gets in the next step. This follows the writes
     /// during the last step. If the whole debt were paid at once, logins would wait.
@@ -34,13 +35,13 @@ impl Pace {
         Pace {
             written,
             owed: 0,
-            passes: TOGETHER,
+            cleanups: TOGETHER,
             items: TOGETHER,
             entries: 1,
         }
     }
 
-    /// Begins a step, and returns how many passes are urgent. `None`: a usual step keeps up.
+    /// Begins a step, and returns how many cleanups are urgent. `None`: a normal step keeps up.
     pub(super) fn begin(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(SURPLUS));
@@ -49,15 +50,16 @@ impl Pace {
             .div_ceil(STEP_ITEMS_MAX)
             .min(2 * self.entries)
             .clamp(1, ENTRIES_MAX);
-        let passes = (self.owed * self.passes).div_ceil(self.items);
-        // Steps grow gradually, or a long wait would be followed by one that holds up all writes.
-        let most = (2 * self.passes).clamp(TOGETHER, PASSES_MAX);
-        (self.owed >= TOGETHER).then_some(passes.min(most))
+        let cleanups = (self.owed * self.cleanups).div_ceil(self.items);
+        // Steps grow gradually. Otherwise a long wait would be followed by a step that blocks all
+        // writes.
+        let most = (2 * self.cleanups).clamp(TOGETHER, CLEANUPS_MAX);
+        (self.owed >= TOGETHER).then_some(cleanups.min(most))
     }
 
-    /// Notes what the step has done. A pass that removes nothing costs as much as one item.
-    pub(super) fn end(&mut self, passes: usize, items: usize) {
-        (self.passes, self.items) = (passes, items.max(passes));
+    /// Records what the step has done. A cleanup that removes nothing counts as one item.
+    pub(super) fn end(&mut self, cleanups: usize, items: usize) {
+        (self.cleanups, self.items) = (cleanups, items.max(cleanups));
         self.owed = self.owed.saturating_sub(self.items);
     }
 }
@@ -66,13 +68,13 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// The passes of six steps, if `came` items are written during each.
-    fn steps(came: u64, items_per_pass: usize) -> [Option<usize>; 6] {
+    /// The cleanups of six steps, if `came` items are written during each.
+    fn steps(came: u64, items_per_cleanup: usize) -> [Option<usize>; 6] {
         let mut pace = Pace::new(0);
         [1, 2, 3, 4, 5, 6].map(|step| {
             let urgent = pace.begin(step * came);
-            let passes = urgent.unwrap_or(TOGETHER);
-            pace.end(passes, passes * items_per_pass);
+            let cleanups = urgent.unwrap_or(TOGETHER);
+            pace.end(cleanups, cleanups * items_per_cleanup);
             urgent
         })
     }
@@ -93,6 +95,6 @@ mod tests {
         // What the first steps leave undone is not forgotten.
         assert_eq!(steps(200, 1), [64, 128, 256, 512, 1_024, 416].map(Some));
         assert_eq!(steps(200, 100), [64, 4, 4, 4, 4, 4].map(Some));
-        assert_eq!(steps(1 << 40, 0)[5], Some(PASSES_MAX));
+        assert_eq!(steps(1 << 40, 0)[5], Some(CLEANUPS_MAX));
     }
 }

@@ -1,5 +1,5 @@
-//! Visits the sessions whose deadline has passed. The index names each of them, so this needs no
-//! scan of an account's items.
+//! Expires the sessions whose deadline has passed. The deadline index names each session, so this
+//! needs no scan of an account's items.
 
 use std::future::ready;
 
@@ -19,8 +19,8 @@ use super::{ENTRIES_MAX, TOGETHER};
 use crate::runner::{Duty, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, tidying};
 
-/// Removes or postpones each session that is due now. Later deadlines wait for the next round,
-/// so that a busy realm does not hold up the others.
+/// Removes or postpones each session that is due now. Later deadlines wait for the next round, so
+/// that a busy realm does not starve the others.
 pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> {
     let mut pace = Pace::new(calls.writer.items_written());
     let (mut until, mut after) = (None, None);
@@ -39,8 +39,12 @@ pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> 
             .chunks(TOGETHER)
             .map(|due| due.iter().map(request).collect())
             .collect();
-        let visits = stream::iter(entries).map(|requests| visit(calls, duty, requests));
-        budget::urgent_if(urgent.is_some(), visits.buffered(ENTRIES_MAX).try_collect::<()>()).await?;
+        let batches = stream::iter(entries).map(|requests| expire_batch(calls, duty, requests));
+        budget::urgent_if(
+            urgent.is_some(),
+            batches.buffered(ENTRIES_MAX).try_collect::<()>(),
+        )
+        .await?;
         pace.end(due.len(), due.len());
     }
 }
@@ -53,14 +57,15 @@ fn request(due: &DueSession) -> Request {
     tidying::request(due.realm, &due.key.item.account, operation, "")
 }
 
-/// Carries out the visits of one log entry.
-async fn visit(calls: &Calls, duty: &Duty, requests: Vec<Request>) -> Result<(), Failure> {
+/// Executes the expiry requests of one log entry.
+async fn expire_batch(calls: &Calls, duty: &Duty, requests: Vec<Request>) -> Result<(), Failure> {
     let _turn = duty.turn().await;
     let deadline = Call::of_the_cluster(PROPOSAL_TIMEOUT).deadline;
     let answers = write::run_all(&calls.writer, requests, deadline, None, ready(())).await?;
     for failure in answers.into_iter().filter_map(Result::err) {
         match failure.reason() {
-            // The move ends soon. The purge of a realm removes its deadlines.
+            // All transient: a merge's move of items ends soon, and a realm's purge deletes its
+            // deadlines.
             Reason::ItemsMoving | Reason::RealmDeleted | Reason::RealmNotFound => {}
             // The next round begins at the same deadline.
             _ if is_temporary(&failure) => return Err(failure),

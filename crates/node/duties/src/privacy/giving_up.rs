@@ -1,5 +1,5 @@
-//! The leader's part in giving up secrets: it makes sure that no member can save them, and takes
-//! the steps of [`give_up`].
+//! Deletes the secrets of a lost root key. The leader first verifies that no member can still
+//! decrypt them, and then runs the steps of [`give_up`].
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
         return Ok(stored.value.generation);
     }
     let not_lost = |why| Failure::new(Reason::SecretsNotLost, format!("nothing was given up: {why}"));
-    lost_here(shard, &stored.value, lost_root_key)
+    require_lost_here(shard, &stored.value, lost_root_key)
         .await
         .map_err(not_lost)?;
-    lost_elsewhere(shard).await.map_err(not_lost)?;
+    require_lost_elsewhere(shard).await.map_err(not_lost)?;
     let (root, receipt_key) = (shard.keys.root().map_err(unusable)?, shard.keys.new_receipt_key());
     let wrapped = root.wrap(&[receipt_key.seed().clone(), DataKey::random()]).await;
     let wrapped = wrapped.map_err(|error| unusable(error.to_string()))?;
@@ -37,8 +37,8 @@ pub async fn begin(writer: &Writer, lost_root_key: &str) -> Result<u64, Failure>
     store(writer, &stored, term).await
 }
 
-/// Fails with the reason why this node may still get at the secrets.
-async fn lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<(), String> {
+/// Fails with an explanation if this node may still be able to decrypt the secrets.
+async fn require_lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<(), String> {
     if stored.keys.is_empty() {
         return Err("the secrets are not sealed".into());
     }
@@ -51,7 +51,7 @@ async fn lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<
     if !shard.keys.is_locked(stored) {
         return Err(format!("the leader has the keys; {SAVE_THEM}"));
     }
-    // Wrapping the new keys proves that the current source works. Nothing does so for this one.
+    // Wrapping the new keys tests the current root key's source. Nothing tests the previous one's.
     if shard.node.config.previous_root_key.is_some() {
         return Err(
             "the leader's [previous_root_key] may only need a new token or path; mend it, or remove it"
@@ -72,8 +72,8 @@ async fn lost_here(shard: &Shard, stored: &Keys, lost_root_key: &str) -> Result<
     Ok(())
 }
 
-/// The same for the other members.
-async fn lost_elsewhere(shard: &Shard) -> Result<(), String> {
+/// Fails with an explanation if another member may still be able to decrypt the secrets.
+async fn require_lost_elsewhere(shard: &Shard) -> Result<(), String> {
     for other in overviews::of_others(shard, Deadline::after(Duration::from_secs(3)), false).await {
         let id = other.node_id;
         match other.status.and_then(|status| status.privacy) {
@@ -97,7 +97,7 @@ async fn lost_elsewhere(shard: &Shard) -> Result<(), String> {
     Ok(())
 }
 
-/// Takes steps until all secrets are gone.
+/// Deletes the unreadable secrets, step by step.
 pub(super) async fn lead(duty: &Duty) -> Result<(), Failure> {
     duty.scan(Progress::default(), |input, progress| {
         Ok(

@@ -1,8 +1,8 @@
-//! The life of the cluster's keys.
+//! Creates and rotates the cluster's data keys.
 //!
-//! New keys are first *proposed*. They take effect once every member has opened them with its own
-//! root key. So a member with a wrong or missing root key stops a rotation before anything depends
-//! on it, and no member needs the key service while it serves.
+//! New keys are first *proposed*. They take effect once every member has unwrapped them with its
+//! own root key. So a member with a wrong or missing root key stops a rotation before anything
+//! depends on it, and no member needs the key service while it serves.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::runner::Duty;
 /// How long a leader without keys waits for another member to take over.
 const HANDOVER: Duration = Duration::from_secs(3);
 
-/// The rows with which a new cluster is founded: its keys, if this node has a root key.
+/// The key rows of a new cluster. They have keys only if this node has a root key.
 pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
     let (mut stored, mut visit) = (shard.look(keys::read)?, shard.look(visit::read)?);
     let mut mutation = Mutation::default();
@@ -58,7 +58,8 @@ pub(super) fn unusable(why: String) -> Failure {
     )
 }
 
-/// Proposes the keys, wrapped by the newest root key. `wanted` says which of them are new.
+/// Puts the keys into `stored.proposed`, wrapped by the newest root key. `wanted` says which keys
+/// to replace.
 async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysRequest) -> Result<(), Failure> {
     let root = shard.keys.root().map_err(unusable)?;
     stored.generation += 1;
@@ -68,7 +69,8 @@ async fn propose(shard: &Shard, stored: &mut Keys, wanted: &v1::RotateKeysReques
         .map(|key| shard.keys.get(stored, key.key_id()))
         .collect::<Result<_, _>>()?;
     let create_time_ms = shard.steady_now().0;
-    // A rotation that replaces a waiting one must not keep a receipt key that may be stolen.
+    // A rotation that supersedes a pending one must still replace the receipt key, which may be
+    // stolen.
     if !all.is_empty() && (wanted.receipt_key || !stored.proposed_verifier_key.is_empty()) {
         let key = shard.keys.new_receipt_key();
         stored.proposed_verifier_key = key.verifier_key();
@@ -139,8 +141,8 @@ pub(super) async fn store(writer: &Writer, stored: &Record<Keys>, term: u64) -> 
     }
 }
 
-/// The leader's duty: gives a cluster its first keys, lets proposed ones take effect, and makes way
-/// for another leader if it lacks them.
+/// The leader's background task: creates a cluster's first keys, activates proposed keys, and
+/// transfers leadership if this node cannot unwrap them.
 pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let (term, mut stored) = (proposal::leading(shard)?, shard.look(keys::read)?);
@@ -167,7 +169,8 @@ pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     });
     let able: Vec<u64> = able.map(|member| member.node_id).collect();
     if is_stuck {
-        // If no member has the keys, this one stays, because accounts can still be changed.
+        // If no member has the keys, this node stays the leader, because accounts can still be
+        // changed.
         for other in able {
             reached!("keys.leadership-handed-over");
             if shard
@@ -201,8 +204,8 @@ fn switch(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> 
     stored.value.keys = std::mem::take(&mut stored.value.proposed);
     stored.value.resealed &= stored.value.current() == before;
     let mut mutation = stored.mutation();
-    // The files still have the keys under the earlier root key. After a new data key, the end of
-    // the visit asks for the pass.
+    // The data files still have the keys wrapped by the old root key, so request an erasure
+    // compaction. After a new data key, the re-encryption scan requests it when it ends.
     if stored.value.resealed {
         mutation.extend(shard.look(|view| ledger::append(view, [(None, &Erasure::Replaced)]))?);
     }

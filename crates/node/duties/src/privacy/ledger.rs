@@ -1,5 +1,5 @@
-//! The leader copies the ledger of erasures out of the cluster, and keeps that copy whole. It also
-//! looks whether the backups still have what was erased, and whether a restore has missed erasures.
+//! The leader copies the erasure ledger to the backup location, and repairs that copy. It also
+//! checks whether backups still have erased data, and whether a restore has missed erasures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,20 +21,20 @@ use crate::backups::read_key;
 
 /// The longest pause after a copy that has failed.
 const RETRY: Duration = Duration::from_secs(10);
-/// The backups are examined once in this many intervals, and whenever more has become clean or
-/// the ledger was repaired.
+/// The backups are checked once in this many intervals, and whenever more erasures have become
+/// clean or the ledger was repaired.
 const INTERVALS_PER_LOOK: u32 = 20;
 
-/// Runs while the node does, if there is a place for the ledger.
+/// Copies the ledger periodically while this node leads, if a backup location is configured for it.
 pub async fn keep(privacy: Arc<Privacy>) {
     let config = &privacy.shard.node.config;
     let Some(name) = config.ledger_place() else { return };
     let interval = config.ledger_interval();
     let (mut place, mut keeper, mut pause) = (None, Keeper::every(interval), interval);
     let (mut predecessors, mut replaced_by) = (Predecessors::default(), String::new());
-    // When the ledger was copied last, and the number that was asked for then.
+    // When the ledger was last copied, and the erasure number that was requested then.
     let mut copied: Option<(Instant, u64)> = None;
-    // The same for the backups and the number that was clean.
+    // When the backups were last checked, and the erasure number that was clean then.
     let mut examined: Option<(Instant, u64)> = None;
     let is_due = |last: Option<(Instant, u64)>, number, pause| {
         last.is_none_or(|(at, then)| then != number || at.elapsed() >= pause)
@@ -50,7 +50,8 @@ pub async fn keep(privacy: Arc<Privacy>) {
             (copied, examined, keeper) = (None, None, Keeper::every(interval));
             continue;
         }
-        // The restore that has set a fence waits for the next copy.
+        // A new fence makes a copy due at once, because the restore that set it waits for that
+        // copy.
         if !is_due(copied, stages.asked, pause) && stages.replaced_by == replaced_by {
             continue;
         }
@@ -70,7 +71,8 @@ pub async fn keep(privacy: Arc<Privacy>) {
         };
         report(&privacy, result.as_ref().err());
         if report_repairs(&mut keeper) {
-            // The place may be another one than at the last look, as after a late mount.
+            // The location's content may have changed since the last check, for example after a
+            // late mount.
             examined = None;
         }
         let (Some(place), Ok(())) = (&place, result) else {
@@ -106,7 +108,7 @@ fn report(privacy: &Privacy, error: Option<&BackupError>) {
         Some(error) if privacy.shard.look(is_behind).unwrap_or(true) => Some(format!(
             "the ledger of erasures cannot be written, so a restore would undo the newest ones: {error}"
         )),
-        // BACKUP_FAILS reports an outage of the same place, if it lasts.
+        // The alarm BACKUP_FAILS reports a lasting outage of the same location.
         Some(error) if privacy.shard.node.config.backup.is_some() => {
             return tracing::warn!(%error, "the ledger of erasures cannot be checked");
         }
@@ -140,7 +142,7 @@ async fn copy(privacy: &Privacy, place: &Place, keeper: &mut Keeper) -> Result<(
     // If this fails, the next copy records it.
     drop(noted.await);
     copied?;
-    // With scheduled backups, the archiver reserves the place after it has compared the log.
+    // With scheduled backups, the archiver reserves the location after it has compared the log.
     if !is_reserved && shard.node.config.backup.is_none() {
         shard.reserve_place(place).await?;
     }
@@ -161,7 +163,7 @@ pub(crate) async fn finish(shard: &Shard, place: &Place) -> Result<(), BackupErr
     keeper.finish(&ledger, &*view, log_clock, key.as_ref()).await
 }
 
-/// Logs what the last copy has written again. Returns whether there was any.
+/// Logs the entries that the last copy has repaired. Returns whether there were any.
 fn report_repairs(keeper: &mut Keeper) -> bool {
     let repaired = keeper.take_repaired();
     for (first, last) in &repaired {
@@ -174,7 +176,7 @@ fn report_repairs(keeper: &mut Keeper) -> bool {
     !repaired.is_empty()
 }
 
-/// Raises an alarm if a related cluster has gone on erasing after the restore of this one.
+/// Raises an alarm if a related cluster has continued to erase after this one was restored.
 async fn look_back(
     privacy: &Privacy,
     place: &Place,
@@ -203,8 +205,8 @@ async fn look_back(
     Ok(())
 }
 
-/// Makes the clean erasures final whose orders are older than all that the place has. Takes that
-/// back if older data has appeared there.
+/// Marks clean erasures as final once the backup location has no data from before their compaction
+/// order. Reverts that if older data has appeared there.
 async fn settle(privacy: &Privacy, place: &Place, stages: &Stages) -> Result<(), String> {
     let cluster_id = privacy.shard.node.cluster_id().to_string();
     let found = Holdings::read(place, &cluster_id)

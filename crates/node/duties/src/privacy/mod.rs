@@ -1,10 +1,10 @@
-//! The duties that finish erasures and keep secrets sealed.
+//! The background tasks that complete erasures and keep secrets encrypted.
 //!
-//! A purge deletes rows and adds an entry to the ledger. The leader copies the entry out of the
-//! cluster (`ledger`). In `rounds`, it deletes what is left in the state, and then orders a `pass`,
-//! in which each member rewrites its files. `root_key` opens the keys, `keys` rotates them, and
-//! `giving_up` replaces lost ones. `visit` seals older rows and deletes expired hashes, and
-//! `retaining` applies the rules for retention.
+//! A purge deletes rows and adds an entry to the ledger. The leader copies the entry to the backup
+//! location (`ledger`). In `rounds`, it deletes what is left in the state, and then orders an
+//! erasure compaction (`pass`), in which each member rewrites its files. `root_key` unwraps the
+//! data keys, `keys` rotates them, and `giving_up` replaces lost ones. `visit` re-encrypts older
+//! rows and deletes expired hashes, and `retaining` applies the retention rules.
 
 pub mod giving_up;
 pub mod keys;
@@ -35,28 +35,28 @@ use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
 
-/// An erasure must have left all files by this age.
+/// The age at which an erasure that is still in some member's files raises an alarm.
 const LATE_MS: u64 = 3 * 86_400_000;
 
-/// What these duties share, and what they wait for.
+/// The shared state of the privacy tasks: their progress, and what blocks them.
 pub struct Privacy {
     shard: Arc<Shard>,
     writer: Arc<Writer>,
-    pass: Mutex<Passing>,
+    pass: Mutex<CompactionProgress>,
     obstacles: Mutex<BTreeMap<Stage, String>>,
 }
 
-/// This node's pass.
+/// The progress of this node's erasure compaction.
 #[derive(Debug, Clone, Default)]
-struct Passing {
+struct CompactionProgress {
     ratio: Option<f64>,
     obstacle: Option<String>,
 }
 
-/// What the leader works towards.
+/// A stage of an erasure that an obstacle can block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
-    /// The erasures of the cluster that this one was restored from.
+    /// Re-applying the erasures of the cluster that this one was restored from.
     Repeated,
     Recorded,
     Ordered,
@@ -65,6 +65,7 @@ enum Stage {
 }
 
 impl Privacy {
+    /// Creates the state of a node with no erasure compaction in progress.
     pub fn new(writer: &Arc<Writer>) -> Self {
         Privacy {
             shard: writer.shard.clone(),
@@ -90,7 +91,8 @@ impl Privacy {
         };
     }
 
-    /// A former leader's obstacles are out of date.
+    /// What blocks each stage. Cleared on a node that no longer leads, because it would be
+    /// outdated.
     fn obstacles(&self) -> BTreeMap<Stage, String> {
         let mut all = self.obstacles.lock();
         if !self.shard.leadership().is_me {
@@ -99,7 +101,7 @@ impl Privacy {
         all.clone()
     }
 
-    /// What this node reports.
+    /// This node's progress with erasures and keys.
     pub fn of_this_node(&self) -> v1::NodePrivacy {
         let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.opened());
         v1::NodePrivacy {
@@ -116,7 +118,7 @@ impl Privacy {
         }
     }
 
-    /// What all members report, sorted by id.
+    /// The progress of all members with erasures and keys, sorted by node ID.
     pub async fn of_members(&self) -> Vec<v1::MemberPrivacy> {
         let others = overviews::of_others(&self.shard, Deadline::after(Duration::from_secs(3)), false).await;
         let others = others.into_iter().map(|other| v1::MemberPrivacy {
@@ -134,17 +136,17 @@ impl Privacy {
         all
     }
 
-    /// The same, for a decision about all members. `None`: the members have changed in between.
+    /// Like [`Self::of_members`], but `None` if the membership changed while they were asked.
     async fn of_all_members(&self) -> Option<Vec<v1::MemberPrivacy>> {
         let all = self.of_members().await;
         let asked = all.iter().map(|member| member.node_id);
         asked.eq(self.shard.group.members().into_keys()).then_some(all)
     }
 
-    /// When the oldest erasure took effect that is still in the files of a member.
+    /// The time of the oldest erasure whose data is still in some member's files.
     fn oldest_unclean(&self) -> Option<Millis> {
         let next = self.stages().ok()?.clean + 1;
-        // The audit family is read only if there is such an entry.
+        // Checked first, so that the audit column family is read only if the entry exists.
         let read = |view: &dyn View| match schema::ledger::last(view)? >= next {
             true => schema::ledger::entry(view, next),
             false => Ok(None),
@@ -210,7 +212,7 @@ impl Privacy {
     }
 }
 
-/// Changes the stages. Returns the log index at which they are so.
+/// Updates the stored stages of erasures. Returns the log index of the updated state.
 pub async fn advance(writer: &Writer, change: impl Fn(&mut Stages)) -> Result<u64, Failure> {
     let changed = writer.change("the stages of erasures", Basis::Applied, |view| {
         let mut stages =

@@ -1,5 +1,6 @@
-//! A member's pass: deletes its Raft log up to the leader's order, and rewrites its files
-//! ([`holdfast_storage::rewriting`]). After a restart, an unfinished pass begins again.
+//! Erasure compaction (a *pass*) on one member: purges its Raft log up to the leader's order, and
+//! rewrites its files ([`holdfast_storage::rewriting`]). After a restart, an unfinished compaction
+//! starts over.
 
 use std::time::Duration;
 
@@ -9,24 +10,24 @@ use holdfast_storage::rewriting::{Pass, Progress};
 use holdfast_storage::schema::ledger::Order;
 use tokio::time::Instant;
 
-use super::{Passing, Privacy};
+use super::{CompactionProgress, Privacy};
 use crate::TICK;
 use crate::runner::Duty;
 
-/// The pause between two looks at an obstacle.
+/// The retry pause while the compaction is blocked.
 const PAUSE: Duration = Duration::from_millis(250);
-/// A pass that is not urgent is spread over this time, unless the store is small.
+/// A compaction that is not urgent is spread over this time, unless the store is small.
 const SPREAD: Duration = Duration::from_secs(12 * 3_600);
 const BYTES_PER_SECOND_MIN: f64 = 20e6;
 
-/// Makes a pass if the applied state has a new order.
+/// Runs an erasure compaction if the leader has ordered a new one.
 pub async fn round(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     let order = privacy.stages()?.order();
     if order.number <= privacy.shard.group.cleaned() {
         return Ok(());
     }
     let made = make(privacy, duty, order).await;
-    *privacy.pass.lock() = Passing::default();
+    *privacy.pass.lock() = CompactionProgress::default();
     made
 }
 
@@ -34,7 +35,7 @@ async fn make(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failur
     let shard = &privacy.shard;
     let failed = |error| shard.stop_on_unreadable_row(&error);
     let note = |ratio: f64, obstacle: Option<String>| {
-        *privacy.pass.lock() = Passing {
+        *privacy.pass.lock() = CompactionProgress {
             ratio: Some(ratio),
             obstacle,
         }

@@ -1,10 +1,10 @@
-//! Applies the realms' rules for retention: once a day, and after the realm has changed.
+//! Applies the realms' retention rules: once a day, and after a realm's rules have changed.
 //!
 //! The accounts of a step count against the daily limits before they are changed. So no failure
-//! lets the rules exceed them. Once all limits are reached, the visit stops before the next account
-//! that is due, and the next day goes on there.
+//! lets the rules exceed the limits. Once all limits are reached, the scan stops before the next
+//! account that is due, and resumes there the next day.
 //!
-//! The stored position passes accounts only after they are changed. So a new leader skips none.
+//! The stored position moves past accounts only after they are changed, so a new leader skips none.
 
 use std::sync::Arc;
 
@@ -28,10 +28,12 @@ const CHANGED_MAX: usize = 32;
 /// The position is stored after this many steps that change nothing.
 const UNSTORED_STEPS_MAX: u32 = 100;
 
-/// What rules would do to some accounts.
+/// The effects that retention rules would have on a range of accounts.
 #[derive(Default)]
 pub struct Found {
+    /// The accounts that have expired, or that have expired attributes.
     pub expired: Vec<(AccountId, Expired)>,
+    /// How many accounts were examined.
     pub examined: usize,
     /// The last account examined. `None`: there are no more.
     pub last: Option<AccountId>,
@@ -61,11 +63,11 @@ pub fn find(
     Ok(found)
 }
 
-/// Applies what is due in all realms.
+/// Applies the retention rules of all realms.
 pub async fn lead(duty: &Duty) -> Result<(), Failure> {
     for realm in all_realms(&duty.shard)?
         .into_iter()
-        .filter(|realm| is_ruled(&realm.value))
+        .filter(|realm| has_retention_rules(&realm.value))
     {
         let number = realm.value.number;
         let scanned = duty
@@ -76,16 +78,16 @@ pub async fn lead(duty: &Duty) -> Result<(), Failure> {
     Ok(())
 }
 
-fn is_ruled(realm: &Realm) -> bool {
+fn has_retention_rules(realm: &Realm) -> bool {
     realm.deletion.is_none() && realm.config.mirrored().is_none() && realm.config.retention.has_rules()
 }
 
-/// Progress that the realm's row does not have yet.
+/// Progress that is not stored yet.
 #[derive(Clone)]
 enum Unstored {
-    /// That of this many steps which have only read.
+    /// The progress of this many steps that only read.
     Read(Retaining, u32),
-    /// That of a step which has changed accounts.
+    /// The progress of a step that has changed accounts.
     Changed(Retaining),
 }
 
@@ -98,7 +100,7 @@ fn step(
     let is_paused = sure_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
     let realm = schema::realm::read(view, number)?;
     let Some(realm) = realm
-        .filter(|realm| is_ruled(&realm.value) && !is_paused)
+        .filter(|realm| has_retention_rules(&realm.value) && !is_paused)
         .map(Arc::new)
     else {
         return Ok(None);
@@ -132,7 +134,7 @@ fn step(
     progress.is_behind &= has_backlog;
     let last = AccountId::new(&progress.last_account).ok();
     let ratio = last.as_ref().map_or(1.0, |last| ratio_before(&realm.value, last));
-    // Apart from the position, the stored row must stay true.
+    // The write is skipped only if nothing but the position differs from the stored row.
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
         *unstored = Some(Unstored::Read(progress, steps + 1));
@@ -155,7 +157,7 @@ fn step(
     }))
 }
 
-/// Begins a new day, or the visit for a new revision of the realm.
+/// Begins a new day, or restarts the scan for a new revision of the realm.
 fn begin(progress: &mut Retaining, day: u64, revision: u64) {
     if progress.day != day {
         (progress.changed, progress.attribute_removals) = (0, 0);
@@ -168,7 +170,7 @@ fn begin(progress: &mut Retaining, day: u64, revision: u64) {
 
 /// Returns to an earlier position, and keeps the counts.
 fn go_back(progress: &mut Retaining, position: String) {
-    // With the realm's revision, an empty position would mean that the visit is complete.
+    // With the current revision, an empty position would mean that the scan is complete.
     if position.is_empty() {
         progress.revision = 0;
     }

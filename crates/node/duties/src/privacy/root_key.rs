@@ -1,8 +1,8 @@
-//! What each node does with its root key: it opens new keys, checks that it could still start, and
-//! renews its token.
+//! Each node's use of its root key: it unwraps new data keys, checks that it could still restart,
+//! and renews its token for the key service.
 //!
-//! A node serves without its root key, so only the check shows a loss while the keys in memory can
-//! still be saved.
+//! A running node does not need its root key. So only the periodic check detects a lost root key
+//! while the data keys in memory can still be saved.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(3);
 /// The longest pause between two renewals. The file may get a token with a shorter life.
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Opens the keys that the applied state has, as long as the node runs.
+/// Unwraps new data keys as they are applied, as long as the node runs.
 pub async fn keep_open(shard: Arc<Shard>) {
     let mut checked = Instant::now();
     while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.look(keys::read)) {
@@ -33,7 +33,7 @@ pub async fn keep_open(shard: Arc<Shard>) {
             checked = Instant::now();
         }
         if stored.stamp.is_none() && shard.keys.root().is_ok() {
-            // The keys of a new cluster are used at once.
+            // A new cluster uses its first keys immediately, so wake up on the next applied entry.
             let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
         } else if shard.keys.opened().problem.is_some() {
             sleep(RETRY).await;

@@ -1,8 +1,9 @@
-//! The leader's part in removing erased data from the files.
+//! The leader's part in removing erased data from the members' files.
 //!
-//! A *round* takes all erasures so far. It waits until their items are gone, deletes the text about
-//! them from both logs, and orders a pass. They are *clean* once every member reports that pass. A
-//! member that is down delays this, but not the later rounds of the others.
+//! A *round* covers all erasures so far. It waits until their items are deleted, redacts the text
+//! about them in the change log and the audit log, and orders an erasure compaction. The erasures
+//! are *clean* once every member has finished that compaction. A member that is down delays this,
+//! but not the later rounds of the others.
 
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
@@ -16,10 +17,10 @@ use super::{Privacy, Stage, advance};
 use crate::TICK;
 use crate::runner::{Duty, ScanStep};
 
-/// The most orders that are remembered until they are final.
+/// The most compaction orders that are stored until they are final.
 const ORDERS_MAX: usize = 400;
 
-/// Makes a round if one is due.
+/// Runs a round if one is due.
 pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
     let number = shard.look(ledger::last)?;
@@ -63,9 +64,9 @@ pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     };
     let ordered = advance(&privacy.writer, |stages| {
         if stages.order().number < number {
-            // The last final order shows if older backups appear again.
+            // The last final order is kept, to detect older backups that reappear.
             stages.orders.retain(|earlier| earlier.number >= stages.settled);
-            // Its erasures then become final with those of the next order.
+            // The erasures of the dropped order become final with those of the new one.
             if stages.orders.len() >= ORDERS_MAX {
                 stages.orders.pop();
             }
@@ -81,7 +82,7 @@ pub async fn order(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Records how far all members have come.
+/// Marks erasures as clean once all members have finished their compaction.
 pub async fn confirm(privacy: &Privacy) -> Result<(), Failure> {
     let stages = privacy.stages()?;
     let ordered = stages.order().number;

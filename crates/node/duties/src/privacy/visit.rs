@@ -1,4 +1,5 @@
-//! The leader's visit of all rows. [`schema::visit`] says what it does.
+//! The leader's scan of all rows, which re-encrypts secrets and deletes expired hashes.
+//! [`schema::visit`] has the details.
 
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
@@ -8,7 +9,7 @@ use holdfast_storage::schema::{self, realm};
 use super::Privacy;
 use crate::runner::{Duty, ScanStep};
 
-/// Takes steps until there is nothing to do.
+/// Runs the scan until there is nothing left to do.
 pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     if !privacy.has_level()
         || duty

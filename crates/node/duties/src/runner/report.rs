@@ -1,4 +1,4 @@
-//! What operators learn about a duty: its progress, its last error, and whether it is stuck.
+//! The status of a background task: its progress, its last error, and whether it is stuck.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::is_temporary;
 
-/// A duty is stuck if its errors span this time, without a successful round between them.
+/// A task is stuck if its errors span this time, without a successful round between them.
 const FAILING_MAX: Duration = Duration::from_secs(300);
-/// It is also stuck if a round takes no step for this long.
+/// A task is also stuck if a round takes no step for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(1_800);
 /// Each start and each election causes temporary errors. The status has them only if they span this
 /// time.
@@ -28,15 +28,15 @@ pub(super) struct Report {
     round: Round,
     succeeded: Option<Millis>,
     last_error: Option<(String, Millis)>,
-    /// The first and the last of the errors that the duty has not got past.
+    /// The times of the first and the last error in the current series of failures.
     failing: Option<(Instant, Instant)>,
-    /// Whether `last_error` is one of these.
+    /// Whether `last_error` belongs to the current series of failures.
     is_shown: bool,
 }
 
 #[derive(Default)]
 struct Round {
-    /// From when on the next step is expected. `None`: no round is in progress.
+    /// The time of the last step, or the end of a planned pause. `None`: no round is in progress.
     active: Option<Instant>,
     steps: u64,
     ratio: Option<f64>,
@@ -45,7 +45,7 @@ struct Round {
 
 impl Report {
     pub(super) fn new(name: &'static str) -> Self {
-        // A counter that begins with its first error would show no increase.
+        // Registered at zero, because a counter that first appears with an error shows no increase.
         for counter in [DUTY_STEPS_TOTAL, DUTY_ERRORS_TOTAL] {
             metrics::counter!(counter, "duty" => name).increment(0);
         }
@@ -68,7 +68,8 @@ impl Report {
         self.rest(Duration::ZERO);
         self.round.steps += 1;
         self.round.ratio = ratio.or(self.round.ratio);
-        // Not at once, because a round may begin again and fail at the same row.
+        // A step does not end the series at once, because a round may restart and fail at the same
+        // row.
         self.failing.take_if(|(_, last)| last.elapsed() > FAILING_MAX);
     }
 
@@ -99,7 +100,7 @@ impl Report {
         }
     }
 
-    /// Another node has the duty now.
+    /// Clears the failures, because another node runs the task now.
     pub(super) fn hand_over(&mut self) {
         self.failing = None;
     }
@@ -186,7 +187,7 @@ mod tests {
             sleep(MINUTE).await;
         }
         assert_eq!(report.why_stuck().unwrap(), "scan keeps failing: no room");
-        // A round of hours need not end before the alarm does.
+        // The alarm clears before a long round has ended.
         report.begin_round();
         sleep(5 * MINUTE).await;
         report.step(None);

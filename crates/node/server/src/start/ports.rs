@@ -83,7 +83,7 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
     // A forwarded request contains a client's request and a header, so it may be larger.
     let forward = ForwardServiceServer::new(service.clone()).max_decoding_message_size(bytes + 64 * 1024);
 
-    let client = transport::spreading(transport::public_server(bytes))
+    let client = transport::with_max_connection_age(transport::public_server(bytes))
         .add_service(public!(AccountServiceServer))
         .add_service(public!(BatchServiceServer))
         .add_service(public!(ChangeServiceServer))

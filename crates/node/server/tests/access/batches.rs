@@ -27,7 +27,7 @@ async fn each_method_treats_each_role_as_it_does_alone() {
             admin: world.admin_port(node, caller),
         };
         let answers = send(&api.client, calls.clone()).await.unwrap();
-        // Roles are checked before the fields, so an empty request shows who gets in.
+        // Roles are checked before the fields, so an empty request shows who is authorized.
         for (method, answer) in methods.iter().zip(&answers) {
             let alone = api
                 .call(method.service_and_verb().1, json!({}))

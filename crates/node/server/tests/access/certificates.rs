@@ -1,4 +1,4 @@
-//! Certificates that are revoked or out of date, on all four ports.
+//! Certificates that are revoked or expired, on all four ports.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What the audit log has about holds, purges and reads of accounts, and how many accounts a caller
-//! may read.
+//! The audit records of holds, purges and account reads, and the daily limit of accounts per
+//! caller.
 
 use holdfast_wire::v1;
 use holdfast_wire::v1::credential_service_client::CredentialServiceClient;

@@ -1,4 +1,4 @@
-//! Callers that are known by tokens, or by an authority for clients.
+//! Callers that authenticate with bearer tokens, or with certificates from a client CA.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -388,7 +388,7 @@ async fn keys_outlast_an_outage_and_end_with_their_withdrawal() {
     world.until_read_is("ok", &channel, &new).await;
     world.until_read_is("key", &channel, &old).await;
     assert_eq!(reason(&end_of(stream.into_inner()).await), "TOKEN_EXPIRED");
-    // Three nodes have three sections each.
+    // Three nodes have three issuer sections each.
     assert!(issuer.fetches.load(Relaxed) <= 9 * (1 + began.elapsed().as_secs() / 5));
 }
 
@@ -524,7 +524,7 @@ async fn an_intermediate_counts_only_within_its_dates() {
     std::fs::write(&file, &company.pem).unwrap();
     let mut world =
         World::configured(|config| config.tls.as_mut().unwrap().client_ca = Some(file.path().into())).await;
-    // One is sent by its client, and the other is in the file without its root.
+    // One intermediate CA is sent by its client, and the other is in the CA file without its root.
     let after = |seconds| SystemTime::now() + Duration::from_secs(seconds);
     let [sent, listed] = [&company, &Authority::new()].map(|root| root.intermediate(UNIX_EPOCH, after(28)));
     let early = Authority::new().intermediate(after(3_600), after(7_200));

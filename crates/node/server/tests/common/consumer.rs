@@ -13,7 +13,7 @@ pub(crate) struct Consumer<'a> {
     api: &'a Api,
     request: v1::WatchAccountsRequest,
     stream: tonic::Streaming<v1::WatchAccountsResponse>,
-    /// In Base64.
+    /// The cursor of the last message, in Base64.
     pub(crate) cursor: String,
     pub(crate) changes: Vec<v1::AccountChange>,
 }

@@ -126,7 +126,7 @@ impl Api {
         format!("{realm}/accounts/{id}")
     }
 
-    /// Says that this clock is right, as an operator does after a long outage.
+    /// Confirms this clock's time, as an operator does after a long outage.
     pub(crate) async fn confirm_time(&self, clock: &dyn Clock) -> Value {
         self.ok("ConfirmTime", json!({ "time": time_text(clock.now()) }))
             .await

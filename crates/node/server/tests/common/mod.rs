@@ -227,7 +227,7 @@ where
     }
 }
 
-/// A new ID with the time of the test.
+/// A new UUIDv7 with the test's current time.
 pub(crate) fn new_uuid() -> Uuid {
     let Millis(now) = TestClock.now();
     let (seconds, nanos) = (now / 1_000, (now % 1_000) as u32 * 1_000_000);

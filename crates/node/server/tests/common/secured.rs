@@ -1,4 +1,4 @@
-//! Nodes with certificates, and the authority that signs them.
+//! Nodes with certificates, and the CA that signs them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use super::Cluster;
 /// The DNS name of every node.
 pub(crate) const PEER: &str = "node.holdfast.internal";
 
-/// An authority that signs certificates for a test.
+/// A CA that signs certificates for a test.
 pub(crate) struct Authority {
     pub(crate) pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -59,7 +59,7 @@ impl Authority {
         self.sign_for_days(names, 1_000)
     }
 
-    /// The same with a certificate that expires.
+    /// Like `sign`, for a certificate that expires after this many days.
     pub(crate) fn sign_for_days(&self, names: &[&str], days: u64) -> (String, String) {
         self.sign_for(names, Duration::from_secs(days * 86_400))
     }
@@ -135,7 +135,7 @@ impl Secured {
         Self::started_with(authority, node, |_| {}).await
     }
 
-    /// The same with other settings.
+    /// Like `started`, after `change` has edited each node's settings.
     pub(crate) async fn started_with(
         authority: &Authority,
         node: &(String, String),

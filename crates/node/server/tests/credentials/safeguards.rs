@@ -164,8 +164,8 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
     assert_eq!(record.merged_into, bob);
 }
 
-/// While an upgrade from 0.2.0 can be undone, its requests work and nothing newer is stored.
-/// Afterwards its passkeys are found, also more than one step of the sweep visits.
+/// Until an upgrade from 0.2.0 is finalized, that release's requests work and nothing newer is
+/// stored. Afterwards its passkeys are found, even if the migration needs several steps.
 #[tokio::test(start_paused = true)]
 async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
     const MANY: u64 = 300;

@@ -218,7 +218,7 @@ async fn a_passwords_last_use_follows_it_although_a_login_leaves_its_row_alone()
     assert_eq!(last_use(ANN).await, Value::Null);
 }
 
-/// The release before would drop a last use from the row of logins.
+/// The previous release would drop a credential's last use from the activity row.
 #[tokio::test(start_paused = true)]
 async fn no_session_is_stored_while_the_upgrade_can_be_undone() {
     let mut cluster = stored::of_level(4).await;

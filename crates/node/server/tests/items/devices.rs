@@ -123,7 +123,7 @@ async fn a_session_slides_by_its_own_ttl_and_keeps_a_fixed_expiry() {
     api.ok("UpdateItem", json!({ "name": session("a"), "ttl": "10s" }))
         .await;
     wait(5).await;
-    // A new value must not put off the slide, because it does not extend the session.
+    // A new value must not postpone the slide, because it does not extend the session.
     api.ok("UpdateItem", json!({ "name": session("a"), "json": "1" }))
         .await;
     let check = api.check("a").await;
@@ -185,7 +185,7 @@ async fn a_shorter_absolute_timeout_ends_sessions_for_good() {
     api.log_in(ANN, "new").await;
     declare(json!({ "defaultTtl": "10s", "ttlMax": "10s" })).await;
     assert_eq!(api.session_keys().await, "new");
-    // A program that does not know the setting leaves it.
+    // An older client that does not know the setting leaves it unchanged.
     declare(json!({ "defaultTtl": "10s" })).await;
     let rules = api
         .ok(
@@ -301,7 +301,7 @@ async fn each_session_expires_by_its_own_deadline_without_a_pass() {
         json!({ "name": session("rotated"), "newKey": "new" }),
     )
     .await;
-    // A pass would need a deadline of the account.
+    // A cleanup of the whole account would need a deadline row for it.
     let stored = || [RowKind::Item, RowKind::SessionDue, RowKind::Due].map(|kind| rows(&cluster, kind));
     assert_eq!(stored(), [1_004, 4, 0]);
     api.ok(

@@ -70,7 +70,7 @@ async fn a_key_is_free_once_its_item_is_dead_and_the_pass_spares_the_next_owner(
         ),
     ] {
         let (cluster, api) = world(1).await;
-        // These put the pass off.
+        // These items postpone the cleanup.
         api.fill(ANN, "notes", 300).await;
         api.put(ANN, "keys/k", 1).await;
         assert_taken(&api, BOB, "keys/k").await;
@@ -170,7 +170,7 @@ async fn only_a_new_collection_without_items_gets_unique_keys() {
     api.put(BOB, "notes/k", 1).await;
     refuses("notes", true, "cannot change").await;
     refuses("keys", false, "cannot change").await;
-    // An earlier program sends a collection back without the field.
+    // An older client sends a collection back without the field.
     api.set_rule(REALM, "collections", json!({ "keys": {} })).await;
     assert_eq!(api.look_up(REALM, "keys/7").await, "ann=0");
     refuses("notes", true, "still has some").await;

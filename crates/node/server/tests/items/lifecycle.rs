@@ -54,7 +54,7 @@ async fn a_purge_is_one_entry_and_leaves_no_row() {
     assert_eq!(api.usage(REALM).await[..2], [1, 0]);
 }
 
-/// Each sync brings more new items than one log entry of passes removes.
+/// Each sync adds more items than the cleanups of one log entry remove.
 #[tokio::test(start_paused = true)]
 async fn expired_items_go_as_fast_as_new_ones_come() {
     let (cluster, api) = world(1).await;
@@ -189,7 +189,7 @@ async fn a_full_collection_does_not_wait_for_the_other_items_of_its_account() {
     let (_cluster, api) = world(1).await;
     let collections = json!({ "notes": {}, "links": { "itemsMax": 1, "defaultTtl": "1s" } });
     api.set_rule(REALM, "collections", collections).await;
-    // These put off a pass for 20 seconds.
+    // These items postpone the cleanup for 20 seconds.
     api.fill(ANN, "notes", 2_000).await;
     api.put(ANN, "links/old", 1).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;

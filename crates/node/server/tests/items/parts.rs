@@ -115,7 +115,7 @@ async fn a_part_that_fails_names_its_field_and_nothing_changes() {
         ),
     ] {
         let request = across(&[add(ANN, -1), part]);
-        // A refusal comes from its record the second time.
+        // The second time, the refusal is replayed from the request record.
         for _ in 0..2 {
             let error = api.call("Transact", request.clone()).await.unwrap_err();
             let named = error

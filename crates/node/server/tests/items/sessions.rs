@@ -166,7 +166,7 @@ async fn only_the_listed_events_end_sessions_and_their_stamp() {
             ends.then_some("SESSION_STAMP_OUTDATED"),
             "{calls:?}"
         );
-        // The first write after an end must neither be born dead nor revive the others.
+        // The first session after an end must be valid, and must not revive the ended ones.
         api.log_in(&a, &format!("next{at}")).await;
         assert!(api.has_session(&a, &format!("next{at}")).await);
         assert_eq!(api.has_session(&a, &key).await, !ends, "{calls:?}");

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::of_realm::{OWN, world};
+use super::realm_owned::{OWN, world};
 use super::{ANN, BOB, REALM};
 use crate::common::request_id;
 

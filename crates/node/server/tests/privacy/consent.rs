@@ -189,7 +189,7 @@ async fn a_collection_says_whether_an_export_withholds_it() {
     let World { api, .. } = &World::new(1, true).await;
     let rules = json!({ "health": { "callers": ["clinic"], "secret": false }, "links": { "secret": true } });
     api.set_rule(REALM, "collections", rules).await;
-    // A program that does not know the setting leaves it as it is.
+    // An older client that does not know the setting leaves it unchanged.
     api.set_rule(
         REALM,
         "collections",

@@ -1,4 +1,4 @@
-//! Passes and receipts.
+//! Erasure compaction and receipts.
 
 use holdfast_keys::note;
 use holdfast_node::config::BackupSection;

@@ -1,4 +1,4 @@
-//! Sealed secrets: the first key of a cluster that serves, rotations, and root keys that are wrong.
+//! Encrypted secrets: the first key of a running cluster, rotations, and wrong root keys.
 
 use holdfast_accounts::testing::invented_hash;
 use holdfast_keys::{key_file, note};
@@ -103,7 +103,7 @@ async fn a_node_without_the_root_key_says_so_and_loses_nothing() {
         assert_eq!(refused, "NODE_NOT_SERVING");
         api.ok("GetAccount", json!({ "name": ANN })).await;
     }
-    // It needs no restart once the key is there.
+    // The node needs no restart once the key file exists.
     let folder = world.folder.path();
     std::fs::rename(folder.join("root.key"), folder.join("later.key")).unwrap();
     let api = Api::of(&world.cluster, 1);
@@ -132,7 +132,7 @@ async fn a_rotation_waits_for_a_member_that_lacks_the_new_root_key() {
     api.add_secret(BOB, "zq9bob").await;
     assert_eq!(api.has_secret(BOB, "zq9bob").await, Ok(true));
 
-    // The leader stops in the middle of it.
+    // The leader stops in the middle of the rotation.
     let leader = world.cluster.leader().unwrap();
     world.cluster.stop(leader).await;
     std::fs::copy(&new, &old).unwrap();
@@ -192,7 +192,7 @@ async fn a_new_receipt_key_signs_only_once_every_member_has_it() {
     world.cluster.stop(away).await;
     api.ok("RotateKeys", json!({ "receiptKey": true, "rootOnly": true }))
         .await;
-    // This replaces the waiting rotation, but not the wish for a new receipt key.
+    // This supersedes the pending rotation, but the receipt key is still replaced.
     api.ok("RotateKeys", json!({})).await;
     eventually("two members have opened the keys", async || {
         api.privacy().await["members"]

@@ -35,7 +35,7 @@ impl World {
 }
 
 impl Api {
-    /// Members open the new keys only after the end, each in its own time.
+    /// Waits for the new keys, which members unwrap only after the secrets are deleted.
     async fn has_new_keys(&self) {
         self.sealed(2).await;
         eventually("all members have the keys", async || {
@@ -109,7 +109,7 @@ async fn secrets_are_given_up_only_if_no_member_can_save_them() {
     })
     .await;
 
-    // Another leader finishes it.
+    // Another leader finishes the deletion.
     let api = world
         .restart_with(world.cluster.leader().unwrap(), Some("root.key"))
         .await;
@@ -138,7 +138,7 @@ async fn nobody_is_active_with_fewer_factors() {
     .await;
     let cem = format!("{REALM}/accounts/cem");
     api.decide(&cem, "ads", "GRANTED").await;
-    // These need more than one step.
+    // So many accounts need more than one step.
     let mut many = Vec::new();
     for number in 0..140 {
         many.push(api.account(REALM, &format!("user-{number}")).await);

@@ -1,4 +1,4 @@
-//! Nothing outlives its time because the log clock stood still.
+//! No item outlives its expiry because the log clock was stalled.
 
 use std::time::Duration;
 

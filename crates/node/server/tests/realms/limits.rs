@@ -1,4 +1,4 @@
-//! What passes although a share or a collection is full.
+//! The writes that are allowed although a quota or a collection is full.
 
 use serde_json::json;
 

@@ -83,7 +83,7 @@ async fn only_operators_see_the_case_and_the_reason_of_a_hold() {
             json!({ "parent": SHOP, "transactions": [transaction()] }),
         ),
     ] {
-        // In turns, because a node keeps the accounts that it has encoded.
+        // The callers alternate, because a node caches the accounts that it has encoded.
         for (caller, sees) in [(&boss, true), (&shop, false), (&ops, true)] {
             let answer = caller.ok(verb, request.clone()).await.to_string();
             assert!(

@@ -66,7 +66,7 @@ async fn serves_nothing(cluster: &Cluster, node: u64) {
     }
 }
 
-/// Waits until the damaged node has stopped for good, and the two others serve.
+/// Waits until the damaged node has stopped permanently, and the two others serve.
 async fn is_judged(cluster: &Cluster, damaged: u64) {
     let failure = timeout(Duration::from_secs(30), cluster.nodes[&damaged].wait_fatal());
     let failure = failure.await.unwrap();

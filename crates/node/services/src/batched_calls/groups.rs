@@ -1,4 +1,5 @@
-//! Finds the point reads of a batch that can share a frame. Usually all of one method can.
+//! Groups the point reads of a batch that can share a `CallGroup`. Usually all calls of one method
+//! can.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,15 +11,15 @@ use holdfast_types::{Feature, RealmId};
 use holdfast_wire::v1;
 use tonic::{Response, Status};
 
-use super::{Batch, Carried, Running, needs_barrier};
-use crate::frame::Frame;
-use crate::point_reads::{self, PointRead, Ready};
+use super::{Batch, QueuedCall, Running, needs_barrier};
+use crate::call_group::CallGroup;
+use crate::point_reads::{self, PointRead, ReadyResponse};
 
-/// A frame has the earliest deadline of its calls. No call loses more than one part in this many of
-/// its time by that. Libraries send the time that is left, so timeouts are hardly ever equal.
+/// A group has the earliest deadline of its calls, which may shorten a call's timeout by one part
+/// in this many. Clients send their remaining time, so timeouts are rarely exactly equal.
 const TIMEOUT_PARTS: u32 = 100;
 
-/// What the calls of a frame have in common.
+/// What the calls of a group must have in common.
 #[derive(PartialEq)]
 struct Common {
     realm: Option<RealmId>,
@@ -37,10 +38,10 @@ struct Group<M> {
     messages: Vec<M>,
 }
 
-/// Begins these calls of one method.
+/// Groups and starts these calls of one method.
 pub(super) fn begin<'b, M: PointRead + prost::Name>(
     batch: &'b Batch,
-    calls: Vec<Carried>,
+    calls: Vec<QueuedCall>,
     running: &Running<'b>,
 ) {
     let mut groups: Vec<Group<M>> = Vec::new();
@@ -101,18 +102,21 @@ impl<M: PointRead> Group<M> {
         let (timeout, indexes) = (self.timeouts.0, &self.indexes);
         let mut call = batch.call(M::METHOD, self.traces[0].clone(), timeout);
         call.realm = self.common.realm;
-        let (passed, way) = batch
-            .pass(needs_barrier(&mut self.messages[0]), call.deadline)
+        let (passed, arrival) = batch
+            .wait_for_barrier(needs_barrier(&mut self.messages[0]), call.deadline)
             .await;
-        let frame = Frame::begin(&batch.service.calls, M::METHOD, call, way, self.traces);
-        let mut reply = |at: usize, answer: Result<Response<Ready<M::Response>>, Status>| {
+        let call_group = CallGroup::begin(&batch.service.calls, M::METHOD, call, arrival, self.traces);
+        let mut reply = |at: usize, answer: Result<Response<ReadyResponse<M::Response>>, Status>| {
             batch.outbox.put(
                 indexes[at],
-                answer.map(|response| response.map(Ready::into_bytes)),
+                answer.map(|response| response.map(ReadyResponse::into_bytes)),
             );
-            batch.outbox.take_turn()
+            batch.outbox.take_should_yield()
         };
-        let work = reads::after_barrier(passed, point_reads::answer_all(frame, &self.messages, &mut reply));
-        batch.guarded(indexes, timeout, pin!(work)).await;
+        let work = reads::after_barrier(
+            passed,
+            point_reads::answer_all(call_group, &self.messages, &mut reply),
+        );
+        batch.run_guarded(indexes, timeout, pin!(work)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Collects the answers of a batch, and sends those that are ready together as one message.
+//! Collects the responses of a batch, and sends those that are ready together as one message.
 
 use std::sync::Arc;
 
@@ -14,34 +14,34 @@ use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-/// An answer of up to this size is sent even if large ones have taken all their memory.
+/// A response up to this size is sent even if large responses have used up the buffer memory.
 const SMALL_BYTES: usize = 4 << 10;
-/// A message takes no more answers once it has this size. Most clients accept 4 MiB.
+/// A message takes no more responses once it has this size. Most clients accept 4 MiB.
 const MESSAGE_BYTES: usize = 256 << 10;
 
-/// A message, and its memory until the caller has read it.
+/// A message, and the memory that it is charged until the caller has read it.
 type Counted = (v1::BatchResponse, Vec<Charge>);
 
 pub(super) struct Outbox {
     shard: Arc<Shard>,
     backlog: Backlog,
-    /// It gets at most one message for each call.
+    /// Unbounded, but it gets at most one message for each call.
     sender: mpsc::UnboundedSender<Counted>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// For each call without an answer, the `traceparent` that it will get. That is empty if the
-    /// caller knows the trace.
+    /// For each unanswered call, the `traceparent` to return. It is empty if the caller supplied
+    /// the trace.
     open: Vec<Option<String>>,
     next: Counted,
     /// The size of the next message.
     bytes: usize,
     /// The leader's address in the next message.
     leader: String,
-    /// Whether a full message has left since other tasks last had a turn.
-    owes_turn: bool,
+    /// Whether a full message was sent since this task last yielded.
+    should_yield: bool,
 }
 
 impl Outbox {
@@ -71,17 +71,17 @@ impl Outbox {
         (outbox, messages)
     }
 
-    /// Waits until the caller has left.
+    /// Waits until the caller has cancelled the batch.
     pub(super) async fn closed(&self) {
         self.sender.closed().await;
     }
 
-    /// Tells a caller of the trace that this node has begun for its call.
-    pub(super) fn tell_trace(&self, index: usize, traceparent: String) {
+    /// Sets the `traceparent` to return for a call whose trace this node created.
+    pub(super) fn set_traceparent(&self, index: usize, traceparent: String) {
         self.state.lock().open[index] = Some(traceparent);
     }
 
-    /// Answers a call, unless it has an answer.
+    /// Answers a call, unless it is already answered.
     pub(super) fn put(&self, index: usize, answer: Result<Response<Bytes>, Status>) {
         match answer {
             Ok(response) => {
@@ -93,7 +93,7 @@ impl Outbox {
         }
     }
 
-    /// Fails a call, unless it has an answer.
+    /// Fails a call, unless it is already answered.
     pub(super) fn fail(&self, index: usize, status: &Status) {
         self.add(index, failure(status));
     }
@@ -121,25 +121,25 @@ impl Outbox {
         state.next.0.answers.push(answer);
         state.bytes += bytes;
         if state.bytes >= MESSAGE_BYTES {
-            state.owes_turn = true;
+            state.should_yield = true;
             drop(state);
             self.send();
         }
     }
 
-    /// Sends the answers that are ready.
+    /// Sends the responses that are ready.
     pub(super) fn send(&self) {
         let mut state = self.state.lock();
         if !state.next.0.answers.is_empty() {
             state.bytes = 0;
-            // If the caller has left, `closed` ends the batch.
+            // If the caller has cancelled, `closed` ends the batch.
             drop(self.sender.send(std::mem::take(&mut state.next)));
         }
     }
 
-    /// Whether other tasks should get a turn now, because so much has been sent since their last.
-    pub(super) fn take_turn(&self) -> bool {
-        std::mem::take(&mut self.state.lock().owes_turn)
+    /// Whether this task should yield now, because it has sent a full message. Resets the flag.
+    pub(super) fn take_should_yield(&self) -> bool {
+        std::mem::take(&mut self.state.lock().should_yield)
     }
 }
 
@@ -153,7 +153,7 @@ fn failure(status: &Status) -> v1::BatchedAnswer {
 }
 
 fn with_metadata(metadata: &MetadataMap) -> v1::BatchedAnswer {
-    // Even an empty map would parse the key.
+    // A lookup parses the key even if the map is empty, so skip it then.
     let age = (!metadata.is_empty()).then(|| metadata.get(STALENESS)?.to_str().ok()?.parse().ok());
     v1::BatchedAnswer {
         staleness_ms: age.flatten(),

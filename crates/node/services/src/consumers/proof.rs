@@ -1,12 +1,12 @@
-//! What a cursor proves about a consumer.
+//! Determines up to which stamp a cursor proves that a consumer has received every purge.
 //!
 //! A cursor says after which stamp its stream has delivered every purge. If that is later than the
 //! consumer's position, the ledger shows whether the realm had a purge in between. A merge and its
-//! undoing count as purges, because they take a person's data out of an account.
+//! undoing count as purges, because they remove a person's data from an account.
 
 use holdfast_markers::planted;
 use holdfast_node_shard::SHARD;
-use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::purged::KnownRealm;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::Consumer;
 use holdfast_storage::schema::ledger;
@@ -14,14 +14,15 @@ use holdfast_storage::schema::{change::ChangeLog, clock};
 use holdfast_types::{Delivered, Erasure, Millis, Stamp, StreamPosition};
 use holdfast_wire::convert::cursor::Cursor;
 
-/// The most entries of the ledger that one acknowledgement reads. The next one goes on from there.
+/// The most ledger entries that one acknowledgement reads. The next acknowledgement continues from
+/// there.
 const ENTRIES_MAX: usize = 10_000;
 
-/// How far a consumer has come.
+/// A consumer's proven progress.
 pub(super) struct Proven {
-    /// It was sent every purge from its registration up to this stamp.
+    /// The consumer has received every purge from its registration up to this stamp.
     pub(super) through: Stamp,
-    /// What keeps it from coming further.
+    /// The gap that blocks further progress, if any.
     pub(super) missed: Option<Missed>,
 }
 
@@ -35,13 +36,15 @@ pub(super) enum Missed {
 
 pub(super) fn of(
     view: &dyn View,
-    realm: &Known,
+    realm: &KnownRealm,
     consumer: &Consumer,
     cursor: &Cursor,
 ) -> Result<Proven, EngineError> {
     let through = match realm {
-        Known::Present(_) => reached(view, &cursor.position)?,
-        Known::Purged(purged) if cursor.position.is_ending() && cursor.position.accounts.is_complete() => {
+        KnownRealm::Present(_) => reached(view, &cursor.position)?,
+        KnownRealm::Purged(purged)
+            if cursor.position.is_ending() && cursor.position.accounts.is_complete() =>
+        {
             let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
             if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {
                 return Ok(Proven {
@@ -51,8 +54,8 @@ pub(super) fn of(
             }
             purged.stamp
         }
-        // The change log has no event for the purge of a realm.
-        Known::Purged(purged) => reached(view, &cursor.position)?.min(before(purged.stamp)),
+        // The change log has no event for the purge of a realm, so the proof stops before it.
+        KnownRealm::Purged(purged) => reached(view, &cursor.position)?.min(before(purged.stamp)),
     };
     // Receipts never say that a consumer has acknowledged a purge from before its registration.
     let registered = before(clock::corrections(view)?.stamp_at(Millis(consumer.create_time_ms + 1)));

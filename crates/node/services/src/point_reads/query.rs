@@ -8,7 +8,7 @@ use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
-use holdfast_node_calls::access::shown::Shows;
+use holdfast_node_calls::access::disclosure::Discloses;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_node_write::feature_level::require_available;
@@ -24,13 +24,14 @@ use prost::Message;
 use crate::leader_reads::Read;
 
 /// The request of a point read.
-pub(crate) trait PointRead: Rpc + Shows {
+pub(crate) trait PointRead: Rpc + Discloses {
     type Query: Query<Response = Self::Response>;
 
-    /// Checks its form.
+    /// Validates the request, and converts it to a query.
     fn query(&self) -> Result<Self::Query, Rejection>;
 
-    /// The feature without which a node of an earlier release would ignore one of its fields.
+    /// The feature that the cluster must have, because an older release would ignore one of the
+    /// request's fields.
     fn feature(&self) -> Option<Feature> {
         None
     }
@@ -39,73 +40,75 @@ pub(crate) trait PointRead: Rpc + Shows {
 /// A well-formed point read. None of its steps waits.
 pub(crate) trait Query: Send + Sync {
     type Response: Send;
-    /// What it finds in the rows.
+    /// The data that the query reads from the rows.
     type Rows: Send;
-    /// What to expect of a row that needs a file.
+    /// Whether an uncached row probably exists.
     const LIKELY: Likely;
 
-    /// Its realm, and how fresh the rows must be.
+    /// The query's realm, and how fresh the rows must be.
     fn scope(&self) -> (RealmId, Freshness);
 
-    /// The fields of accounts that it returns. `None`: it returns no account.
+    /// The account fields that the query returns. `None`: it returns no account.
     fn mask(&self) -> Option<&ReadMask>;
 
     /// Refuses what the realm's rules do not allow. Returns the answer if a cache has it.
-    fn begin(&self, on: &Source<'_>) -> Result<Option<Found<Self::Response>>, Failure>;
+    fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure>;
 
-    /// Reads the rows. It may be called again, and may miss rows, so it must have no effects.
+    /// Reads the rows. It may run several times, and early runs see uncached rows as absent, so it
+    /// must have no side effects.
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError>;
 
-    /// Makes the answer, and may offer it to a cache if the rows were [`Warm`].
+    /// Builds the response, and may cache it if the rows were [`Warm`].
     fn finish(
         &self,
         rows: Self::Rows,
-        on: &Source<'_>,
+        on: &ReadContext<'_>,
         warm: Warm<'_>,
     ) -> Result<Found<Self::Response>, Failure>;
 }
 
-/// Makes the footprint of a read's rows. `None`: they have needed a file, so they are rarely read.
+/// Computes which rows a read depends on, for caching. `None`: the rows came from disk, so they are
+/// too rarely read to cache the response.
 pub(crate) type Warm<'a> = Option<&'a dyn Fn() -> Option<Footprint>>;
 
 /// The answer to a point read.
 pub(crate) struct Found<R> {
-    pub(crate) response: Ready<R>,
-    /// When what it shows expires.
+    pub(crate) response: ReadyResponse<R>,
+    /// When the item in the response expires.
     pub(crate) end: Option<Millis>,
 }
 
 /// A response. It is small, because it is moved many times on its way out.
-pub(crate) enum Ready<R> {
+pub(crate) enum ReadyResponse<R> {
     Built(Box<Encoded<R>>),
-    /// From a cache. It has no account.
+    /// An encoded response from the lookup cache. It has no account.
     Bytes(Bytes),
 }
 
-impl<R> From<Encoded<R>> for Ready<R> {
+impl<R> From<Encoded<R>> for ReadyResponse<R> {
     fn from(response: Encoded<R>) -> Self {
-        Ready::Built(Box::new(response))
+        ReadyResponse::Built(Box::new(response))
     }
 }
 
-impl<R: Message + Default> Ready<R> {
+impl<R: Message + Default> ReadyResponse<R> {
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
-            Ready::Built(response) => response.encode_to_vec().into(),
-            Ready::Bytes(bytes) => bytes,
+            ReadyResponse::Built(response) => response.encode_to_vec().into(),
+            ReadyResponse::Bytes(bytes) => bytes,
         }
     }
 
     pub(crate) fn into_response(self) -> Encoded<R> {
         match self {
-            Ready::Built(response) => *response,
-            Ready::Bytes(bytes) => R::decode(bytes).expect("this node has encoded it").into(),
+            ReadyResponse::Built(response) => *response,
+            ReadyResponse::Bytes(bytes) => R::decode(bytes).expect("this node has encoded it").into(),
         }
     }
 }
 
 /// The state from which reads are answered, and their caller.
-pub(crate) struct Source<'a> {
+pub(crate) struct ReadContext<'a> {
     pub(crate) calls: &'a Calls,
     pub(crate) call: &'a Call,
     pub(crate) fresh: FreshRows<'a>,
@@ -118,13 +121,13 @@ pub(crate) struct Source<'a> {
 
 pub(super) type ReadingOf<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
 
-/// How far a read gets without waiting.
-pub(super) enum Begun<Q: Query> {
+/// The result of trying a read on the rows in memory.
+pub(super) enum FirstAttempt<Q: Query> {
     Found(Found<Q::Response>),
     Missing(ReadingOf<Q>),
 }
 
-impl<'a> Source<'a> {
+impl<'a> ReadContext<'a> {
     /// Waits until this node's state is fresh enough for `query`.
     pub(super) async fn of(
         calls: &'a Calls,
@@ -137,7 +140,7 @@ impl<'a> Source<'a> {
         }
         let (realm, freshness) = query.scope();
         let fresh = fresh_rows(&calls.shard, &realm, &freshness, call.deadline).await?;
-        Ok(Source {
+        Ok(ReadContext {
             calls,
             call,
             clock: fresh.expiry_clock()?,
@@ -147,21 +150,21 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// The time at which these reads have found their sessions in use.
+    /// The time reported as the check time of the sessions that these reads find.
     pub(crate) fn check_time(&self) -> Millis {
         *self.check_time.get_or_init(|| self.clock.max(self.fresh.now()))
     }
 
-    pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<Begun<Q>, Failure> {
-        if let Some(found) = isolated(|| query.begin(self))?? {
-            return Ok(Begun::Found(found));
+    pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<FirstAttempt<Q>, Failure> {
+        if let Some(found) = catch_panic(|| query.begin(self))?? {
+            return Ok(FirstAttempt::Found(found));
         }
         let mut reading = Reading::for_a_read(Q::LIKELY);
         reading.compute(&self.fresh.view, |view| self.read(query, view));
         if reading.has_guesses() {
-            return Ok(Begun::Missing(reading));
+            return Ok(FirstAttempt::Missing(reading));
         }
-        self.finish(query, reading).map(Begun::Found)
+        self.finish(query, reading).map(FirstAttempt::Found)
     }
 
     pub(super) fn read<Q: Query>(
@@ -169,7 +172,7 @@ impl<'a> Source<'a> {
         query: &Q,
         view: Arc<dyn View>,
     ) -> Result<Result<Q::Rows, EngineError>, Failure> {
-        isolated(|| query.read(&self.fresh.rows_for(view, query.mask()), self.clock))
+        catch_panic(|| query.read(&self.fresh.rows_for(view, query.mask()), self.clock))
     }
 
     pub(super) fn finish<Q: Query>(
@@ -181,22 +184,23 @@ impl<'a> Source<'a> {
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;
         let footprint = || reading.footprint(&*self.fresh.view);
         let warm: Warm<'_> = (!reading.is_cold()).then_some(&footprint);
-        isolated(|| query.finish(rows, self, warm))?
+        catch_panic(|| query.finish(rows, self, warm))?
     }
 }
 
-/// Runs a step of one call. A panic must not fail the other calls of its frame.
-pub(super) fn isolated<T>(step: impl FnOnce() -> T) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(step)).map_err(|_| crashed().into())
+/// Runs a step of one call, and catches a panic, which must not fail the other calls of its group.
+pub(super) fn catch_panic<T>(step: impl FnOnce() -> T) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(step)).map_err(|_| panic_error().into())
 }
 
 /// The failure of a call that has panicked.
-pub(crate) fn crashed() -> Problem {
+pub(crate) fn panic_error() -> Problem {
     let why = "the call has crashed; this is a bug in Holdfast, please report it";
     Problem::new(Reason::Internal, why)
 }
 
-/// One read that may wait for anything: the third phase, and the read of another node.
+/// The general path of a point read, which may wait for anything. It serves the third phase, and
+/// reads that another node has forwarded.
 impl<M: PointRead> Read for M {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
         self.answer_encoded(calls, call).await.map(Encoded::decoded)
@@ -205,10 +209,10 @@ impl<M: PointRead> Read for M {
     async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
         let (feature, query) = (self.feature(), self.query()?);
         loop {
-            let on = Source::of(calls, call, &query, feature).await?;
+            let on = ReadContext::of(calls, call, &query, feature).await?;
             let found = match on.begin(&query)? {
-                Begun::Found(found) => found,
-                Begun::Missing(reading) => {
+                FirstAttempt::Found(found) => found,
+                FirstAttempt::Missing(reading) => {
                     let (bytes, mut readings) = (reading.bytes(), [reading]);
                     on.fresh
                         .fetch(&mut readings, bytes, |_, view| on.read(&query, view))

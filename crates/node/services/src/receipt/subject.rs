@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_accounts::{Versioned, View as _, find_person};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Likely, Reading};
@@ -30,13 +30,13 @@ pub(super) struct Subject {
     pub(super) purge_time: Millis,
     /// When a merge first emptied the account, or one that the purge names.
     pub(super) merge_time: Option<Millis>,
-    /// The lines of the receipt that name it.
+    /// The receipt's lines that name what was purged.
     pub(super) lines: [(&'static str, String); 2],
     pub(super) remains: &'static str,
 }
 
-/// A request for a receipt in the realms that have had one name.
-pub(super) struct Asked<'a> {
+/// Looks up a receipt's subject in all realms, current or purged, that have had this name.
+pub(super) struct SubjectLookup<'a> {
     pub(super) shard: &'a Shard,
     pub(super) view: &'a Arc<dyn View>,
     pub(super) realm: &'a RealmId,
@@ -44,8 +44,8 @@ pub(super) struct Asked<'a> {
     pub(super) deadline: Deadline,
 }
 
-impl Asked<'_> {
-    /// The result of `read`, whose rows other threads fetch. It may be called more than once.
+impl SubjectLookup<'_> {
+    /// Runs `read`, fetching its rows from disk as needed. `read` may run several times.
     pub(super) async fn read<T>(
         &self,
         read: impl Fn(Arc<dyn View>) -> Result<T, EngineError>,
@@ -58,8 +58,8 @@ impl Asked<'_> {
         result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }
 
-    fn newest(&self) -> Result<Known, Failure> {
-        Known::find(self.shard, self.view, (self.realm, None), (self.caller, ROLES))
+    fn newest(&self) -> Result<KnownRealm, Failure> {
+        KnownRealm::find(self.shard, self.view, (self.realm, None), (self.caller, ROLES))
     }
 
     /// The purged realms that the caller may know of, oldest first.
@@ -98,9 +98,9 @@ impl Asked<'_> {
         })
     }
 
-    /// The account with this id in the newest realm that has had one.
+    /// The account with this ID in the newest realm that has had one.
     pub(super) async fn account(&self, id: &AccountId) -> Result<Subject, Failure> {
-        if let Known::Present(realm) = self.newest()? {
+        if let KnownRealm::Present(realm) = self.newest()? {
             let person = self.read(|view| find_person(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {
                 return self.person(&realm, id, &person).await;
@@ -133,7 +133,8 @@ impl Asked<'_> {
         Err(Problem::not_readable(None).into())
     }
 
-    /// `person` is the account with this id, or the survivor of its merge.
+    /// The subject for a purged account. `person` is the account with this ID, or the survivor of
+    /// its merge.
     async fn person(
         &self,
         realm: &Arc<Versioned<Realm>>,
@@ -152,7 +153,7 @@ impl Asked<'_> {
         let merge_time = self.read(|view| {
             let (rows, mut times) = (self.shard.rows(view, realm.clone()), Vec::new());
             for part in &parts {
-                // Nothing changes an account while it is merged.
+                // A merged account never changes, so its update time is the time of the merge.
                 let merged = rows.account(part)?.filter(|row| row.value.merge.is_some());
                 times.extend(merged.map(|row| row.value.update_time));
             }

@@ -1,4 +1,4 @@
-//! Attempts for the items of an import: each is sent to the leader until it has a final result.
+//! Retries the items of an import: each is sent to the leader until it has a final result.
 //!
 //! The first attempt of a job may begin before its [`Turn`]. The leader then evaluates the items at
 //! once, and queues them when the turn comes. It evaluates an item again if earlier jobs have
@@ -28,24 +28,24 @@ use super::items;
 use crate::Streams;
 
 /// How long one item is retried.
-pub(super) const ITEM: Duration = Duration::from_secs(60);
+pub(super) const ITEM_RETRY_WINDOW: Duration = Duration::from_secs(60);
 /// The pause between two attempts for an item.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// How long a job that was evaluated in advance waits for its turn. After that, it begins again
 /// when its turn has come, so that the caller's roles are checked again.
-const ADVANCE: Duration = Duration::from_secs(1);
+const ADVANCE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// When a job may take effect: once all items before it have their final results.
 pub(super) struct Turn(watch::Receiver<bool>);
 
-/// What lets a [`Turn`] come.
-pub(super) struct PassOn(watch::Sender<bool>);
+/// The sender that starts the next job's [`Turn`].
+pub(super) struct TurnSender(watch::Sender<bool>);
 
 impl Turn {
-    pub(super) fn new() -> (PassOn, Turn) {
+    pub(super) fn new() -> (TurnSender, Turn) {
         let (sender, receiver) = watch::channel(false);
-        (PassOn(sender), Turn(receiver))
+        (TurnSender(sender), Turn(receiver))
     }
 
     fn has_come(&self) -> bool {
@@ -62,13 +62,13 @@ impl Turn {
     }
 }
 
-/// The final results of consecutive items, and the failure that kept the next one from having one.
+/// The final results of consecutive items, and the failure that stopped the next item, if any.
 pub(super) struct Finished {
     pub(super) results: Vec<v1::ImportItemResult>,
     pub(super) failure: Option<Failure>,
 }
 
-/// What the attempts for some items need.
+/// The context for sending and retrying items.
 #[derive(Clone)]
 pub(super) struct Attempts {
     pub(super) calls: Arc<Calls>,
@@ -79,8 +79,13 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    /// Carries out a job in its turn, and passes the turn on if all its items have a final result.
-    pub(super) async fn in_turn(self, mut steps: ImportSteps, turn: Option<Turn>, next: PassOn) -> Finished {
+    /// Executes a job in its turn, and starts the next job's turn if all items have a final result.
+    pub(super) async fn in_turn(
+        self,
+        mut steps: ImportSteps,
+        turn: Option<Turn>,
+        next: TurnSender,
+    ) -> Finished {
         let mut results = Vec::new();
         if let Some(turn) = turn.filter(|turn| !turn.has_come()) {
             results = self.in_advance(&steps, &turn).await.unwrap_or_default();
@@ -93,11 +98,11 @@ impl Attempts {
     }
 
     /// An attempt that begins before the job's turn. Returns the results of the first items.
-    /// `None`: this node does not lead, or has no budget to spare. Or the attempt has failed, and
-    /// the next one will tell why.
+    /// `None`: this node does not lead, the budget is too tight, or the attempt failed. The regular
+    /// attempt then reports any error.
     async fn in_advance(&self, steps: &ImportSteps, turn: &Turn) -> Option<Vec<v1::ImportItemResult>> {
         let calls = &*self.calls;
-        let call = self.call_until(Deadline::after(ITEM));
+        let call = self.call_until(Deadline::after(ITEM_RETRY_WINDOW));
         proposal::leading(&calls.shard).ok()?;
         let _turn = calls.node.budget.early_turn()?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
@@ -105,27 +110,27 @@ impl Attempts {
             .ok()?;
         let permit = Some(self.permit.clone());
         let too_late = async {
-            if tokio::time::timeout(ADVANCE, turn.comes()).await.is_ok() {
+            if tokio::time::timeout(ADVANCE_WAIT_MAX, turn.comes()).await.is_ok() {
                 pending().await
             }
         };
         reached!("import.job-in-advance");
         tokio::select! {
             biased;
-            batch = items::carry_out_in_advance(steps.clone(), calls, &call, permit, turn.comes()) => Some(batch.ok()?.results),
+            batch = items::execute_in_advance(steps.clone(), calls, &call, permit, turn.comes()) => Some(batch.ok()?.results),
             () = too_late => None,
         }
     }
 
     /// Retries items until all of them have a final result. They take effect in their order.
     async fn together(self, mut steps: ImportSteps, mut results: Vec<v1::ImportItemResult>) -> Finished {
-        let mut give_up = Deadline::after(ITEM);
+        let mut give_up = Deadline::after(ITEM_RETRY_WINDOW);
         while let Some(next) = steps.items.first() {
             let index = next.index;
             let first = match self.once(&steps, give_up).await {
                 Ok(first) => first.results,
                 Err(failure) if self.is_forgotten(index, &failure) => vec![forgotten(index)],
-                Err(failure) if self.may_pass(&failure, give_up) => {
+                Err(failure) if self.is_retryable(&failure, give_up) => {
                     pause().await;
                     continue;
                 }
@@ -138,7 +143,7 @@ impl Attempts {
             };
             steps.items.drain(..first.len().min(steps.items.len()));
             results.extend(first);
-            give_up = Deadline::after(ITEM);
+            give_up = Deadline::after(ITEM_RETRY_WINDOW);
         }
         Finished {
             results,
@@ -168,7 +173,7 @@ impl Attempts {
     }
 
     /// Whether another attempt may succeed, and there is time for it.
-    pub(super) fn may_pass(&self, failure: &Failure, give_up: Deadline) -> bool {
+    pub(super) fn is_retryable(&self, failure: &Failure, give_up: Deadline) -> bool {
         let passes = matches!(
             failure.reason(),
             Reason::NoLeader
@@ -189,8 +194,7 @@ pub(super) async fn pause() {
     tokio::time::sleep(PAUSE).await;
 }
 
-/// The result of an item whose first result is forgotten, because it is older than the request
-/// window.
+/// The result of an item whose original result has expired with the request window.
 pub(super) fn forgotten(index: u64) -> v1::ImportItemResult {
     let why = "an earlier stream of this import finished this item, but the request window has passed and the result is \
                forgotten. Nothing was done again. Items up to `resume_after_index` need not be sent";

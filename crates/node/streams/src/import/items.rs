@@ -1,5 +1,4 @@
-//! The leader's part of an import: carries out items. [`super::progress`] stores the
-//! position.
+//! The leader's part of an import: executes items. [`super::progress`] stores the position.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -7,11 +6,11 @@ use std::time::Duration;
 
 use holdfast_accounts::{ImportAction, ImportMode};
 use holdfast_node_base::admission::Permit;
-use holdfast_node_base::budget::give_way;
+use holdfast_node_base::budget::yield_cpu;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{Prepared, carry_out_all, requests_of};
+use holdfast_node_calls::mutations::{Prepared, execute_all, requests_of};
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::{Answer, Done};
 use holdfast_types::Millis;
@@ -28,10 +27,10 @@ use crate::Streams;
 
 /// A job returns its results so far after this long, so that a small budget does not use up its
 /// deadline.
-const STEPPING_MAX: Duration = Duration::from_secs(1);
+const JOB_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The job goes in steps of the budget's size. The results are those of the first items. The others
-/// have to be sent again.
+/// Executes the job in steps whose size the budget sets. Returns the results of a prefix of the
+/// items. The sender must send the rest again.
 impl OnLeader<Streams> for ImportSteps {
     async fn run(
         self,
@@ -42,28 +41,30 @@ impl OnLeader<Streams> for ImportSteps {
         let options = Arc::new(import::options(self.options.unwrap_or_default())?);
         let (budget, birth) = (&calls.node.budget, Millis(self.birth_ms));
         if !calls.shard.uses_sequencer() {
-            return first_of(level1::carry_out_first(&options, birth, self.items, calls, call, permit).await);
+            return results_before_failure(
+                level1::execute_first(&options, birth, self.items, calls, call, permit).await,
+            );
         }
         let (mut items, mut results, began) = (self.items.into_iter(), Vec::new(), Instant::now());
         // No item may overtake one that has no final result.
         while items.len() > 0
-            && (results.is_empty() || began.elapsed() < STEPPING_MAX)
+            && (results.is_empty() || began.elapsed() < JOB_TIME_MAX)
             && results.iter().all(Result::is_ok)
         {
             let _turn = budget.turn(&budget.imports).await;
             let step = items.by_ref().take(budget.step_accounts()).collect();
-            match carry_out_together(&options, birth, step, calls, call, permit.clone(), ready(())).await {
+            match execute_in_one_entry(&options, birth, step, calls, call, permit.clone(), ready(())).await {
                 Ok(more) => results.extend(more),
                 Err(failure) => results.push(Err(failure)),
             }
         }
-        first_of(results)
+        results_before_failure(results)
     }
 }
 
-/// Evaluates a whole job at once on this node, which must lead. It has no effect before its `turn`
-/// has come.
-pub(super) async fn carry_out_in_advance(
+/// Evaluates a whole job immediately on this node, which must lead. The job is queued only once
+/// `turn` completes.
+pub(super) async fn execute_in_advance(
     steps: ImportSteps,
     calls: &Calls,
     call: &Call,
@@ -71,8 +72,8 @@ pub(super) async fn carry_out_in_advance(
     turn: impl Future<Output = ()> + Send,
 ) -> Result<v1::ImportResultBatch, Failure> {
     let options = Arc::new(import::options(steps.options.unwrap_or_default())?);
-    first_of(
-        carry_out_together(
+    results_before_failure(
+        execute_in_one_entry(
             &options,
             Millis(steps.birth_ms),
             steps.items,
@@ -86,7 +87,9 @@ pub(super) async fn carry_out_in_advance(
 }
 
 /// The results before the first failure, or the failure if there are none.
-fn first_of(results: Vec<Result<v1::ImportItemResult, Failure>>) -> Result<v1::ImportResultBatch, Failure> {
+fn results_before_failure(
+    results: Vec<Result<v1::ImportItemResult, Failure>>,
+) -> Result<v1::ImportResultBatch, Failure> {
     let mut first = Vec::with_capacity(results.len());
     for result in results {
         match result {
@@ -98,9 +101,8 @@ fn first_of(results: Vec<Result<v1::ImportItemResult, Failure>>) -> Result<v1::I
     Ok(v1::ImportResultBatch { results: first })
 }
 
-/// Carries out items in one log entry. Returns their results up to the first item without a final
-/// one.
-async fn carry_out_together(
+/// Executes items in one log entry. Returns their results up to the first item without a final one.
+async fn execute_in_one_entry(
     options: &Arc<ImportOptions>,
     birth: Millis,
     items: Vec<v1::ImportItem>,
@@ -114,25 +116,24 @@ async fn carry_out_together(
     let converted = budget.run(budget.priority(), options.clone(), move |options| {
         items
             .into_iter()
-            .inspect(|_| give_way())
+            .inspect(|_| yield_cpu())
             .map(|item| import::item(options, birth, item))
             .collect()
     });
     let mut requests = requests_of(&calls.writer, converted.await.1, call).await?;
-    // An item without a final result is sent again. So the ones after it must not take effect
-    // before.
-    let has_result = |failure: &Failure| matches!(failure, Failure::Here(problem) if is_final(problem));
+    // An item without a final result is retried, so later items must not take effect before it.
+    let has_result = |failure: &Failure| matches!(failure, Failure::Local(problem) if is_final(problem));
     let unfinished = |request: &Prepared| request.as_ref().is_err_and(|failure| !has_result(failure));
     if let Some(at) = requests.iter().position(unfinished) {
         requests.truncate(at + 1);
     }
-    let answers = carry_out_all(calls, requests, call, permit, Box::pin(turn)).await?;
+    let answers = execute_all(calls, requests, call, permit, Box::pin(turn)).await?;
     let results = indexes.into_iter().zip(answers);
     let results = results.map(|(index, answer)| result_of(index, answer.map(|(_, done)| done), options));
     Ok(results.collect())
 }
 
-/// The result of an item. A failure says that the item has none yet.
+/// The final result of an item. An error means that the item must be retried.
 pub(super) fn result_of(
     index: u64,
     answer: Answer,
@@ -147,7 +148,7 @@ pub(super) fn result_of(
             credentials_ignored: done.credentials_ignored,
             ..v1::ImportItemResult::default()
         }),
-        // The source has no such user, or none that can be read, and neither has the realm.
+        // Neither the source nor the realm has this user, so there is nothing to do.
         Err(failure)
             if failure.reason() == Reason::AccountNotFound
                 && matches!(options.mode, ImportMode::Mirror | ImportMode::Compare) =>
@@ -158,7 +159,7 @@ pub(super) fn result_of(
                 ..v1::ImportItemResult::default()
             })
         }
-        Err(Failure::Here(problem)) if is_final(&problem) => Ok(import::rejected(index, &problem)),
+        Err(Failure::Local(problem)) if is_final(&problem) => Ok(import::rejected(index, &problem)),
         Err(failure) => Err(failure),
     }
 }
@@ -182,8 +183,9 @@ fn is_final(problem: &Problem) -> bool {
         problem.code(),
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition
     ) || problem.reason == Reason::EtagMismatch;
-    // An expired request id says nothing about the item. The stream ends, and the next stream gives
-    // the item a new request id. Nor does an unfinished upgrade, after which the import can go on.
+    // These reasons are not the item's fault. After an expired request ID the stream ends, and the
+    // next stream gives the item a new one. After an unfinished upgrade is finalized, the import
+    // can continue.
     own && !matches!(
         problem.reason,
         Reason::RealmNotFound | Reason::RequestIdExpired | Reason::UpgradeUnfinished | Reason::RealmMirrored

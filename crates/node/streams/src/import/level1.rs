@@ -9,7 +9,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::carry_out;
+use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
 use holdfast_node_write::level1::import_order::Turn;
 use holdfast_types::Millis;
@@ -18,12 +18,12 @@ use holdfast_wire::internal::{ExtendedImportStep, ImportStep};
 use holdfast_wire::v1;
 
 use super::Import;
-use super::attempts::{Attempts, Finished, ITEM, forgotten, pause};
+use super::attempts::{Attempts, Finished, ITEM_RETRY_WINDOW, forgotten, pause};
 use super::items::result_of;
 use crate::Streams;
 
-/// Until an upgrade from release 0.1.0 is final here, items that arrive together are carried out
-/// one after the other. This is the number of results that the sender waits for.
+/// At feature level 1, the items of a job are executed one at a time. This many are executed before
+/// the results are returned.
 const ALONE_MAX: usize = 8;
 /// Maximum number of items in progress. Each of them is a call of its own for the leader.
 pub(super) const WINDOW_MAX: usize = 256;
@@ -64,12 +64,12 @@ impl Attempts {
         M: OnLeader<Streams, Response = v1::ImportItemResult>,
     {
         turn.comes().await;
-        let give_up = Deadline::after(ITEM);
+        let give_up = Deadline::after(ITEM_RETRY_WINDOW);
         let result = loop {
             match self.once(&step, give_up).await {
                 Ok(result) => break result,
                 Err(failure) if self.is_forgotten(index, &failure) => break forgotten(index),
-                Err(failure) if self.may_pass(&failure, give_up) => pause().await,
+                Err(failure) if self.is_retryable(&failure, give_up) => pause().await,
                 Err(failure) => {
                     return Finished {
                         results: Vec::new(),
@@ -93,7 +93,7 @@ impl OnLeader<Streams> for ImportStep {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::ImportItemResult, Failure> {
-        carry_out_step(self, false, calls, call, permit).await
+        execute_step(self, false, calls, call, permit).await
     }
 }
 
@@ -104,13 +104,13 @@ impl OnLeader<Streams> for ExtendedImportStep {
         call: &Call,
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::ImportItemResult, Failure> {
-        carry_out_step(self.step.unwrap_or_default(), self.restore, calls, call, permit).await
+        execute_step(self.step.unwrap_or_default(), self.restore, calls, call, permit).await
     }
 }
 
-/// Carries out the first of the items that arrived together, one after the other. Their sender has
-/// applied the end of an upgrade a moment before this node.
-pub(super) async fn carry_out_first(
+/// Executes the first items of a job one at a time. This happens if the sender has applied the
+/// finalization of an upgrade before this node.
+pub(super) async fn execute_first(
     options: &ImportOptions,
     birth: Millis,
     items: Vec<v1::ImportItem>,
@@ -120,7 +120,7 @@ pub(super) async fn carry_out_first(
 ) -> Vec<Result<v1::ImportItemResult, Failure>> {
     let mut results = Vec::with_capacity(ALONE_MAX);
     for item in items.into_iter().take(ALONE_MAX) {
-        let result = carry_out_item(options, birth, item, calls, call, permit.clone()).await;
+        let result = execute_item(options, birth, item, calls, call, permit.clone()).await;
         let has_failed = result.is_err();
         results.push(result);
         if has_failed {
@@ -130,8 +130,8 @@ pub(super) async fn carry_out_first(
     results
 }
 
-/// Carries out the item of a step.
-async fn carry_out_step(
+/// Executes the item of an `ImportStep`.
+async fn execute_step(
     step: ImportStep,
     restore: bool,
     calls: &Calls,
@@ -147,11 +147,11 @@ async fn carry_out_step(
         restore,
     })?;
     let item = step.item.unwrap_or_default();
-    carry_out_item(&options, Millis(step.birth_ms), item, calls, call, permit).await
+    execute_item(&options, Millis(step.birth_ms), item, calls, call, permit).await
 }
 
-/// Carries an item out.
-async fn carry_out_item(
+/// Executes one item.
+async fn execute_item(
     options: &ImportOptions,
     birth: Millis,
     item: v1::ImportItem,
@@ -161,9 +161,7 @@ async fn carry_out_item(
 ) -> Result<v1::ImportItemResult, Failure> {
     let index = item.index;
     let answer = match import::item(options, birth, item) {
-        Ok(mutation) => carry_out(calls, mutation, call, permit)
-            .await
-            .map(|(_, done)| done),
+        Ok(mutation) => execute(calls, mutation, call, permit).await.map(|(_, done)| done),
         Err(rejection) => Err(rejection.into()),
     };
     result_of(index, answer, options)

@@ -1,16 +1,15 @@
-//! The leader's part of an import: stores the position. [`super::items`] carries out the
-//! items.
+//! The leader's part of an import: stores the position. [`super::items`] executes the items.
 //!
-//! A request id contains the time of its creation, its *birth*. It is valid only for the request
+//! A request ID contains the time of its creation, its *birth*. It is valid only for the request
 //! window after that time, but an import may take longer. So the items are divided into *segments*,
-//! and the request ids of a segment's items have the same birth. The import's progress row holds
-//! the segments, so a repeated item gets the same request id again. A new segment begins above the
+//! and the request IDs of a segment's items have the same birth. The import's progress row holds
+//! the segments, so a retried item gets the same request ID again. A new segment begins above the
 //! highest index that may have been tried (`reserved_through_index`), so no item changes its
 //! segment while its request record exists.
 //!
 //! There is one exception: an import that is slow or was interrupted, so that its segment has
-//! become nearly as old as the request window. The items above its position get new request ids,
-//! because the old ones expire soon. Their account ids do not depend on the birth. So no account is
+//! become nearly as old as the request window. The items above its position get new request IDs,
+//! because the old ones expire soon. Their account IDs do not depend on the birth. So no account is
 //! created twice, but an item that was tried before may be rejected because its account exists.
 
 use std::sync::Arc;
@@ -34,7 +33,7 @@ use holdfast_wire::v1;
 
 use crate::Streams;
 
-/// Maximum number of stored segments. The oldest are dropped first. Their request ids expired long
+/// Maximum number of stored segments. The oldest are dropped first. Their request IDs expired long
 /// ago, because segments begin at least half a request window apart.
 const SEGMENTS_MAX: usize = 64;
 
@@ -99,7 +98,7 @@ fn advanced(
     window_ms: u64,
 ) -> ImportProgress {
     let Some(before) = before else {
-        // If the import's own id is recent, the first segment has the same birth.
+        // If the import's own ID is recent, the first segment has the same birth.
         let young = import.birth().plus(window_ms / 2) > now && import.birth() <= now;
         let birth = if young { import.birth() } else { now };
         return ImportProgress {
@@ -130,7 +129,7 @@ fn advanced(
         .find(|segment| segment.from_index <= progress.resume_after_index + 1);
     // A segment in use is replaced at three quarters of the window, although items above the
     // position may have been tried in it. A slow import may have most of its reserved items still
-    // ahead, and their request ids must not expire.
+    // ahead, and their request IDs must not expire.
     let from_index = if age_ms(in_use) >= window_ms / 4 * 3 {
         Some(progress.resume_after_index + 1)
     } else if age_ms(progress.segments.last()) >= window_ms / 2 {

@@ -1,8 +1,8 @@
 //! The end of a stream whose realm is purged.
 //!
-//! The stream leaves the change log, and delivers a purge for each account that the realm had. So
-//! every consumer empties its copy with the code that it has for single purges. That also works for
-//! one that was away for longer than changes are kept.
+//! The stream stops reading the change log, and delivers a purge for each account that the realm
+//! had. So every consumer empties its copy with its existing code for single purges. That also
+//! works for a consumer that was offline for longer than changes are kept.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use holdfast_accounts::ChangeKind;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::{SHARD, Shard, reads};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer;
@@ -22,7 +22,7 @@ use holdfast_wire::convert::{accounts, changes, time};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 
-use super::opening::Followed;
+use super::opening::Subscription;
 use crate::Streams;
 use crate::outbox::Outbox;
 
@@ -35,19 +35,19 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// resume it.
 pub(super) async fn send(
     streams: &Streams,
-    followed: &Followed,
+    subscription: &Subscription,
     mut position: StreamPosition,
     call: &Call,
     outbox: &Outbox<v1::WatchAccountsResponse>,
 ) -> Result<(), Failure> {
     let shard = &streams.shard;
-    let Known::Purged(realm) = followed.realm(shard, call)? else {
+    let KnownRealm::Purged(realm) = subscription.realm(shard, call)? else {
         return Err(Failure::new(
             Reason::RealmNotFound,
             "the realm was purged, and a new one has its name",
         ));
     };
-    let kinds = &followed.filter.kinds;
+    let kinds = &subscription.filter.kinds;
     if !kinds.is_empty() && !kinds.contains(&ChangeKind::Purged) {
         return Err(ended(
             &realm,
@@ -71,10 +71,10 @@ pub(super) async fn send(
         };
         let purges = found
             .into_iter()
-            .map(|(id, former)| purge(&realm.id, id, former, followed.include_accounts));
+            .map(|(id, former)| purge(&realm.id, id, former, subscription.include_accounts));
         let message = v1::WatchAccountsResponse {
             changes: purges.collect(),
-            cursor: cursor.encode(&followed.filter),
+            cursor: cursor.encode(&subscription.filter),
             complete_time: position
                 .accounts
                 .is_complete()
@@ -87,7 +87,7 @@ pub(super) async fn send(
         if is_idle {
             tokio::time::sleep(PAUSE).await;
             super::require_contact(shard)?;
-            if position.accounts.is_complete() && !is_awaited(shard, &realm, &followed.consumer)? {
+            if position.accounts.is_complete() && !is_awaited(shard, &realm, &subscription.consumer)? {
                 outbox.read().await?;
                 return Err(ended(
                     &realm,
@@ -116,7 +116,8 @@ fn next(
     Ok(found)
 }
 
-/// Whether the receipt waits for this consumer. An error might stop it before it acknowledges.
+/// Whether the realm's erasure receipt still needs this consumer's acknowledgement. The stream then
+/// stays open, because an error might stop the consumer before it acknowledges.
 fn is_awaited(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<bool, Failure> {
     let all = shard.look(|view| consumer::all(view, realm.number))?;
     Ok(all

@@ -1,4 +1,4 @@
-//! What a stream of changes has read: its position, and its next message.
+//! Reads the changes of a stream: tracks its position, and builds its next message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, note_survivor};
 use holdfast_markers::planted;
 use holdfast_node_shard::collections::{self, Use};
-use holdfast_node_shard::holds::Sight;
+use holdfast_node_shard::holds::HoldRedactor;
 use holdfast_node_shard::{SHARD, Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
@@ -31,11 +31,11 @@ const MESSAGE_BYTES: usize = 256 * 1024;
 /// so it should take less than a millisecond.
 const ROWS_PER_STEP: usize = 64;
 
-/// What a step has found.
-pub(super) enum Step {
+/// The stream's state after a step.
+pub(super) enum FeedState {
     /// There may be more to read.
     Behind,
-    /// The stream has everything that there is in this view.
+    /// The stream has read everything in this view.
     CaughtUp,
     /// The next changes may have been deleted.
     Expired,
@@ -49,34 +49,34 @@ pub(super) struct Feed {
     pub(super) include_accounts: bool,
     /// Set if the accounts come with their secrets.
     pub(super) secrets: Option<Secrets>,
-    /// Whether receipts name its consumer.
+    /// Whether the consumer is registered, so that erasure receipts list it.
     pub(super) is_registered: bool,
     pub(super) position: StreamPosition,
     /// Every purge and merge after this stamp was delivered, or will be by the snapshot.
     pub(super) purges_after: Stamp,
     /// The changes of the next message.
     pub(super) changes: Vec<v1::AccountChange>,
-    /// Their size.
+    /// The encoded size of `changes`.
     pub(super) bytes: usize,
     /// All changes before this time have been read.
     pub(super) complete: Millis,
 }
 
 impl Feed {
-    /// Reads a little more in this view, which includes all entries up to `applied`.
-    pub(super) fn step(&mut self, view: &Arc<dyn View>, applied: u64) -> Result<Step, EngineError> {
+    /// Reads one step in this view, which includes all entries up to `applied`.
+    pub(super) fn step(&mut self, view: &Arc<dyn View>, applied: u64) -> Result<FeedState, EngineError> {
         let log = ChangeLog::open(&**view, SHARD, applied)?;
         if self.position.index < log.kept().start {
-            return Ok(Step::Expired);
+            return Ok(FeedState::Expired);
         }
         if !self.read_changes(&log, view)? {
-            return Ok(Step::Behind);
+            return Ok(FeedState::Behind);
         }
         if self.position.accounts.is_complete() {
-            return Ok(Step::CaughtUp);
+            return Ok(FeedState::CaughtUp);
         }
         self.read_accounts(view)?;
-        Ok(Step::Behind)
+        Ok(FeedState::Behind)
     }
 
     /// Reads the next changes. Returns whether these were the last ones.
@@ -97,9 +97,9 @@ impl Feed {
                 row.event.stamp.millis()
             };
             let account = accounts.get(&row.event.value.account);
-            // Any state passes a filter that names none.
+            // The account is loaded only if the filter names states. Otherwise any state passes.
             let state = account.map_or(AccountState::Active, Account::state);
-            if self.follows(&row) && self.filter.has_change(&row.event.value, state) {
+            if self.is_followed(&row) && self.filter.has_change(&row.event.value, state) {
                 self.add(to_message(&self.realm.value.id, row, account), account, view)?;
             } else if self.is_needed_purge(&row) {
                 self.purges_after = row.event.stamp;
@@ -113,8 +113,8 @@ impl Feed {
         Ok(were_last)
     }
 
-    /// The accounts of these changes, as they are now. Reading them takes most of the time of a
-    /// step, so an account on which nothing depends is left out.
+    /// The current accounts of these changes. Reading them takes most of a step's time, so accounts
+    /// that the message does not need are skipped.
     fn accounts_of(
         &self,
         changes: &[ChangeRow],
@@ -124,7 +124,7 @@ impl Feed {
         let needed = changes
             .iter()
             .filter(|change| needs_all || self.depends_on_account(&change.event.value))
-            .filter(|change| self.follows(change));
+            .filter(|change| self.is_followed(change));
         let ids: BTreeSet<AccountId> = needed.map(|change| change.event.value.account.clone()).collect();
         let ids = Vec::from_iter(ids);
         let found = rows.accounts(&ids)?;
@@ -136,21 +136,22 @@ impl Feed {
             .collect()
     }
 
-    /// Whether a purge hides a part of the change.
+    /// Whether the change has parts that must be hidden if its account is purged.
     fn depends_on_account(&self, change: &ChangeEvent) -> bool {
         !change.actor.reason.is_empty() || (self.filter.items && !change.items.is_empty())
     }
 
     /// Whether the change is one of this realm, its account has been delivered, and it is not older
     /// than the stream's beginning.
-    fn follows(&self, change: &ChangeRow) -> bool {
+    fn is_followed(&self, change: &ChangeRow) -> bool {
         let realm = &self.realm.value;
         let delivered = match &self.position.accounts {
             Delivered::All => true,
             Delivered::Since(time) => change.event.stamp.millis() >= *time,
             Delivered::Through(_) => !self.is_still_to_come(&change.event.value.account),
         };
-        // Otherwise a purge during its snapshot would leave a gap in what a consumer acknowledges.
+        // Purges are sent even before the snapshot reaches their account. Otherwise they would
+        // leave a gap in what a registered consumer acknowledges.
         let comes_early =
             self.is_registered && !self.position.accounts.is_complete() && self.is_needed_purge(change);
         change.realm == realm.number && (delivered || comes_early)
@@ -165,8 +166,8 @@ impl Feed {
     }
 
     /// Whether the change is a purge in this realm that the rest of the snapshot will not show. A
-    /// merge and its undoing count too: they take a person's data out of an account for which that
-    /// person's purge has no event.
+    /// merge and its undoing count too: they remove a person's data from an account that gets no
+    /// event when that person is purged.
     fn is_needed_purge(&self, change: &ChangeRow) -> bool {
         let event = &change.event.value;
         matches!(
@@ -257,10 +258,10 @@ impl Feed {
         if self.filter.items {
             self.hide_forbidden_keys(shard);
         }
-        let sight = Sight::of(shard, &self.caller, Some(&self.realm.value.id));
+        let redactor = HoldRedactor::of(shard, &self.caller, Some(&self.realm.value.id));
         self.changes
             .iter_mut()
-            .for_each(|change| sight.limit_change(change));
+            .for_each(|change| redactor.redact_change(change));
         let cursor = Cursor {
             cluster: shard.node.token_cluster(),
             realm: self.realm.value.number,

@@ -2,7 +2,7 @@
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::purged::Known;
+use holdfast_node_shard::purged::KnownRealm;
 use holdfast_node_shard::reads::FreshView;
 use holdfast_node_shard::{SHARD, Shard};
 use holdfast_storage::engine::EngineError;
@@ -18,14 +18,14 @@ use super::feed::Feed;
 use crate::secrets::Secrets;
 
 /// What a stream sends first.
-pub(super) enum First {
+pub(super) enum StreamStart {
     Changes(Box<Feed>),
-    /// Its realm is purged.
+    /// The realm is purged, so the stream only sends its purges.
     Ending(StreamPosition),
 }
 
-/// What a stream follows, from its start to its end.
-pub(super) struct Followed {
+/// The realm and the filter of a stream, which are fixed for its lifetime.
+pub(super) struct Subscription {
     name: RealmId,
     number: RealmNumber,
     pub(super) filter: Filter,
@@ -33,21 +33,21 @@ pub(super) struct Followed {
     pub(super) consumer: String,
 }
 
-impl Followed {
-    /// Checks a request against this view.
+impl Subscription {
+    /// Validates a request against this view, and determines where its stream begins.
     pub(super) fn open(
         shard: &Shard,
         fresh: &FreshView,
         watch: WatchAccounts,
         call: &Call,
-    ) -> Result<(First, Self), Failure> {
+    ) -> Result<(StreamStart, Self), Failure> {
         let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
         let cursor = match &watch.start {
             Start::Cursor(cursor) => Some(cursor.clone()),
             _ => None,
         };
         let meant = (&watch.realm, cursor.as_ref().map(|cursor| cursor.realm));
-        let known = Known::find(shard, &fresh.view, meant, (&call.caller, &[Role::Pipeline]))?;
+        let known = KnownRealm::find(shard, &fresh.view, meant, (&call.caller, &[Role::Pipeline]))?;
         let number = known.number();
         let is_registered = !watch.consumer.is_empty()
             && consumer::read(&*fresh.view, number, &watch.consumer)
@@ -59,22 +59,22 @@ impl Followed {
                 (cursor.cluster, cursor.shard, cursor.realm) == (shard.node.token_cluster(), SHARD, number);
             check_origin(CURSOR_FIELD, belongs, cursor.position.index <= fresh.index + 1)?;
         } else if !is_registered {
-            // A deleted realm serves only those that have a copy to empty.
+            // A deleted realm serves only existing consumers, which have a copy to empty.
             known.require_in_use()?;
         }
-        let followed = Followed {
+        let subscription = Subscription {
             name: watch.realm,
             number,
             filter: watch.filter.clone(),
             include_accounts: watch.include_accounts,
             consumer: watch.consumer,
         };
-        let Known::Present(realm) = known else {
+        let KnownRealm::Present(realm) = known else {
             let begun = cursor
                 .map(|cursor| cursor.position)
                 .filter(StreamPosition::is_ending);
             let position = begun.unwrap_or(StreamPosition::ending(fresh.index + 1, Delivered::Through(None)));
-            return Ok((First::Ending(position), followed));
+            return Ok((StreamStart::Ending(position), subscription));
         };
         let mut feed = Box::new(Feed {
             position: first_position(shard, fresh, &realm.value, watch.start)?,
@@ -92,7 +92,7 @@ impl Followed {
             bytes: 0,
             complete: Millis(0),
         });
-        // A resumed snapshot may ask for less than its first stream did.
+        // A resumed snapshot may have a narrower filter than its first stream.
         let lacks_earlier_purges = match feed.position.accounts.is_complete() {
             true => cursor.is_none(),
             false => !feed.shows_tombstones() && feed.purges_after.millis() == Millis(0),
@@ -103,13 +103,13 @@ impl Followed {
                 .stamp_before(feed.position.index, feed.position.sequence)
                 .map_err(unreadable)?;
         }
-        Ok((First::Changes(feed), followed))
+        Ok((StreamStart::Changes(feed), subscription))
     }
 
     /// The realm as it is now, if the caller may still follow it.
-    pub(super) fn realm(&self, shard: &Shard, call: &Call) -> Result<Known, Failure> {
+    pub(super) fn realm(&self, shard: &Shard, call: &Call) -> Result<KnownRealm, Failure> {
         let meant = (&self.name, Some(self.number));
-        Known::find(
+        KnownRealm::find(
             shard,
             &shard.group.view(),
             meant,

@@ -1,7 +1,7 @@
-//! The body of a request, which counts while it arrives.
+//! A request body that is charged to the pool while it arrives.
 //!
-//! A message counts with its announced length, because its reader takes that much memory at once. A
-//! small request that has already arrived is not counted at all.
+//! A message is charged with its announced length, because its reader allocates that much at once.
+//! A small request that has already arrived is not charged at all.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use super::holder::{CALL_BYTES, Charge, Holder, Size};
 use super::{Buffers, Protocol};
 use crate::connect_protocol::PREFIX;
 
-/// How much a client may send on a connection of HTTP/2 before the node has read it.
+/// The HTTP/2 flow-control window of a client's connection.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
-/// A request's body that fails with OVERLOADED if it has to give way.
+/// A request body that fails with OVERLOADED if it is evicted.
 pub(super) struct Arriving {
     body: Body,
     buffers: Arc<Buffers>,
     messages: Messages,
     holder: Option<Arc<Holder>>,
-    /// Whether the holder knows that this waits for the caller.
+    /// Whether the holder was told that this body is waiting for the caller.
     is_waiting: bool,
-    /// What is read after the error is thrown away, so it does not count.
+    /// Data read after the error is discarded, so it is not charged.
     has_failed: bool,
 }
 
@@ -60,7 +60,7 @@ impl Arriving {
         }
     }
 
-    /// Counts `bytes` for this request. Returns whether it may go on.
+    /// Charges `bytes` for this request. Returns whether it may continue.
     fn hold(&mut self, bytes: usize, context: &Context<'_>) -> bool {
         let holder = self.holder.get_or_insert_with(|| Holder::new(&self.buffers));
         let mut content = holder.content.lock();
@@ -125,7 +125,7 @@ impl http_body::Body for Arriving {
         let this = &mut *self;
         let polled = Pin::new(&mut this.body).poll_frame(context);
         if this.has_failed {
-            // Otherwise the rest would count as the head of the next request.
+            // Otherwise the rest of the body would count as the next request's headers.
             this.buffers.heads.taken();
             return polled;
         }
@@ -164,7 +164,7 @@ impl Drop for Arriving {
     }
 }
 
-/// Follows the messages of a request, to know how much memory its reader has.
+/// Parses the message framing of a request, to estimate the memory that its reader holds.
 struct Messages {
     protocol: Protocol,
     bytes_max: Option<usize>,
@@ -172,7 +172,7 @@ struct Messages {
     largest: usize,
     /// The bytes of the current message that have arrived, with its prefix.
     arrived: usize,
-    /// The length in that prefix, as far as it has arrived.
+    /// The length in that prefix, as far as the prefix has arrived.
     length: usize,
     /// The length of the first message, once it is complete.
     first: Option<usize>,
@@ -192,7 +192,7 @@ impl Messages {
         while let Some(byte) = data.first() {
             self.is_stream |= self.first.is_some();
             let taken = match self.arrived {
-                // Whether the message is compressed.
+                // The first byte is the compression flag.
                 0 => 1,
                 1..PREFIX => {
                     self.length = (self.length << 8) | usize::from(*byte);
@@ -216,7 +216,7 @@ impl Messages {
         let Some(bytes_max) = self.bytes_max else {
             return self.largest.saturating_add(CALL_BYTES);
         };
-        // While a method does not read its stream, the client can fill the window of HTTP/2.
+        // While a handler does not read its stream, the client can fill the HTTP/2 window.
         let window = if self.is_stream { WINDOW_BYTES as usize } else { 0 };
         // A larger message is not kept.
         CALL_BYTES + self.largest.min(bytes_max) + window

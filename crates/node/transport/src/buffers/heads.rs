@@ -1,28 +1,28 @@
-//! The head of a request in HTTP/1, which arrives before there is a call to count it for.
+//! Limits the size of HTTP/1 request headers, which arrive before there is a call to charge.
 //!
-//! tonic has no setting for its size, and the default is 400 KiB for each connection. So this
-//! counts the bytes that were read since a call has last taken any, or was answered.
+//! tonic has no setting for their size, and the default is 400 KiB per connection. So this counts
+//! the bytes read since a call last consumed data or was answered.
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-/// The first bytes of a connection in HTTP/2, which limits heads by itself.
+/// The first bytes of an HTTP/2 connection. HTTP/2 has its own limit for headers.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// HTTP also reads two pieces of a body before its call takes them.
+/// The limit. It allows for two chunks of the body, which HTTP reads before the call consumes them.
 const BYTES_MAX: usize = 48 << 10;
 
-/// What one connection has read.
+/// Counts the bytes of one connection that no call has consumed.
 #[derive(Default)]
-pub(crate) struct Heads {
+pub(crate) struct HeaderLimit {
     /// How much of the preface has arrived.
     preface: AtomicUsize,
     is_http1: AtomicBool,
     untaken: AtomicUsize,
 }
 
-impl Heads {
-    /// Counts bytes that HTTP has read. Fails if a head is too large.
+impl HeaderLimit {
+    /// Counts bytes that HTTP has read. Fails if the headers are too large.
     pub(crate) fn read(&self, bytes: &[u8]) -> io::Result<()> {
         if !self.is_http1.load(Relaxed) {
             let at = self.preface.load(Relaxed);
@@ -46,7 +46,7 @@ impl Heads {
         Ok(())
     }
 
-    /// Notes that the bytes so far belong to a call.
+    /// Records that a call has consumed all bytes so far.
     pub(crate) fn taken(&self) {
         self.untaken.store(0, Relaxed);
     }

@@ -1,4 +1,4 @@
-//! One request or answer that takes memory, and whether its caller keeps it moving.
+//! A *holder* is one request or response that holds pool memory. It tracks its caller's progress.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -11,13 +11,14 @@ use tonic::body::Body;
 
 use super::Buffers;
 
-/// What a call takes beside its messages: its task, its headers and tonic's first buffer.
+/// The memory overhead of a call: its task, its headers and tonic's first buffer.
 pub(super) const CALL_BYTES: usize = 8 << 10;
-/// The most that a small holder has.
+/// The size up to which a holder counts as small.
 const SMALL_BYTES: usize = 64 << 10;
 /// A holder has stalled if its caller has made no progress for this long.
 pub(super) const STALL: Duration = Duration::from_secs(1);
-/// Progress is one part in this many of the holder's bytes, so that a trickle is none.
+/// A caller must transfer one part in this many of the holder's bytes to make progress, so a
+/// trickle counts as a stall.
 const PROGRESS_PARTS: usize = 64;
 
 /// Only small holders may use the reserve of a pool.
@@ -37,36 +38,36 @@ impl Size {
     }
 }
 
-/// The request or the answer of one call.
+/// The request or the response of one call, as a consumer of pool memory.
 pub(super) struct Holder {
     pub(super) buffers: Arc<Buffers>,
     pub(super) began: Instant,
     meter: Mutex<Meter>,
-    /// `None`: it has ended or was cut off. The content refers to its holder, so it must be
-    /// emptied in the end.
+    /// `None`: the holder has ended or was evicted. The content refers back to its holder, so it
+    /// must be cleared to break the cycle.
     pub(super) content: Mutex<Option<Content>>,
 }
 
-/// What is dropped when a holder is cut off. It lies here, because HTTP does not poll an answer
-/// whose caller does not read.
+/// What is dropped when a holder is evicted. The holder owns it, because HTTP does not poll a
+/// response whose caller does not read.
 #[derive(Default)]
 pub(super) struct Content {
-    /// For the buffer in which messages are decoded or encoded.
+    /// The charge for the buffer in which messages are decoded or encoded.
     pub(super) charge: Option<Charge>,
-    /// The part of an answer's message that HTTP has not taken yet.
+    /// The part of the current response message that HTTP has not taken yet.
     pub(super) rest: Bytes,
-    /// The answer's later messages.
+    /// The response's later messages.
     pub(super) body: Body,
-    /// The task that waits for more of the request or the answer.
+    /// The task that waits for more of the request or the response.
     pub(super) task: Option<Waker>,
 }
 
 struct Meter {
     bytes: usize,
-    /// The number of things that wait for the caller. Without any, it is the node's turn.
+    /// The number of reads and writes that wait for the caller. At zero, any delay is the node's.
     waits: usize,
     progressed: Instant,
-    /// The bytes that the caller has sent or read since then.
+    /// The bytes that the caller has sent or read since `progressed`.
     moved: usize,
 }
 
@@ -98,29 +99,29 @@ impl Holder {
         self.meter.lock().bytes
     }
 
-    /// How long its caller has made no progress, if it has stalled.
+    /// How long the caller has made no progress, if the holder has stalled.
     pub(super) fn stalled_for(&self, now: Instant) -> Option<Duration> {
         let meter = self.meter.lock();
         let idle = now.saturating_duration_since(meter.progressed);
         (meter.waits > 0 && idle >= STALL).then_some(idle)
     }
 
-    /// Starts the caller's time anew, because the node may have paused between two messages.
+    /// Resets the stall timer, because the node itself may have paused between two messages.
     pub(super) fn begin_message(&self) {
         self.meter.lock().note_progress();
     }
 
-    /// Notes that something waits for the caller.
+    /// Records that a read or write begins to wait for the caller.
     pub(super) fn begin_wait(&self) {
         self.meter.lock().waits += 1;
     }
 
-    /// Notes that a wait is over.
+    /// Records that such a wait has ended.
     pub(super) fn end_wait(&self) {
         self.meter.lock().waits -= 1;
     }
 
-    /// Notes that the caller has sent or read these bytes.
+    /// Records that the caller has sent or read these bytes.
     pub(super) fn moved(&self, bytes: usize) {
         let mut meter = self.meter.lock();
         meter.moved += bytes;
@@ -129,8 +130,9 @@ impl Holder {
         }
     }
 
-    /// Drops its content, unless its own task is using it right now. Returns whether it did.
-    pub(super) fn cut_off(&self) -> bool {
+    /// Evicts the holder by dropping its content, unless its own task is using it. Returns whether
+    /// it did.
+    pub(super) fn evict(&self) -> bool {
         let Some(content) = self.content.try_lock().and_then(|mut content| content.take()) else {
             return false;
         };
@@ -147,7 +149,7 @@ impl Holder {
     }
 }
 
-/// Bytes that count for a holder and its pool, until this is dropped.
+/// Bytes charged to a holder and its pool, until this is dropped.
 pub struct Charge {
     pub(super) holder: Arc<Holder>,
     bytes: usize,
@@ -165,7 +167,7 @@ impl Charge {
     /// dropped.
     #[must_use]
     pub(super) fn grow_to(&mut self, bytes: usize, size: Size) -> bool {
-        // Otherwise a message that is larger than the pool could never pass.
+        // Capped, or a message larger than the pool could never pass.
         let bytes = bytes.min(self.holder.buffers.pool.bytes_max / 2);
         if bytes <= self.bytes {
             return true;

@@ -1,8 +1,8 @@
-//! The body of an answer, which counts until HTTP has passed it to the connection.
+//! A response body that is charged to the pool until HTTP has passed it to the connection.
 //!
-//! HTTP gives back nothing that it has taken, and takes a whole message even if the caller reads
-//! none of it. So it gets copies of small pieces, and the rest stays where it can be dropped. Each
-//! piece counts until HTTP drops it, which also shows that the caller reads.
+//! HTTP never releases data that it has taken, and takes a whole message even if the caller reads
+//! none of it. So it gets copies of small pieces, and the rest stays where eviction can drop it.
+//! Each piece is charged until HTTP drops it, which also shows that the caller is reading.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,14 +21,15 @@ use super::holder::{CALL_BYTES, Charge, Content, Holder, Size};
 use super::{Backlog, Buffers, Protocol};
 use crate::connect_protocol;
 
-/// The size of a frame of HTTP/2.
+/// The size of an HTTP/2 frame.
 const PIECE_BYTES: usize = 16 << 10;
-/// What HTTP keeps beside a piece. A stream's state lasts as long as its last piece.
+/// HTTP's overhead per piece. A stream's state lives as long as its last piece.
 const BESIDE_PIECE_BYTES: usize = 1 << 10;
 
 type Polled = Option<Result<Frame<Bytes>, Status>>;
 
-/// The same response, whose body counts. If its first message does not fit, a refusal instead.
+/// Wraps a response so that its body is charged. Returns a refusal if its first message does not
+/// fit.
 pub(crate) fn counted(
     response: Response<Body>,
     buffers: &Arc<Buffers>,
@@ -48,7 +49,8 @@ pub(crate) fn counted(
         largest: 0,
         early: None,
     };
-    // Once the head is sent, clients no longer retry by themselves, and JSON has no way to fail.
+    // Poll the first message early: once the headers are sent, clients no longer retry
+    // automatically, and a JSON response cannot report an error.
     let first = body.frame().now_or_never();
     match (leaving.begin(body, first), protocol) {
         (true, _) => Response::from_parts(head, Body::new(leaving)),
@@ -67,13 +69,13 @@ fn no_room() -> Status {
 struct Leaving {
     holder: Arc<Holder>,
     protocol: Protocol,
-    /// Whether its messages were counted before they came here.
+    /// Whether a [`Backlog`] has already charged the messages.
     has_backlog: bool,
     /// The bytes that are still to be sent, if the length is known.
     left: Option<u64>,
     /// The encoder keeps the buffer of the largest message.
     largest: usize,
-    /// What the body returned before the head was sent, unless that was a message.
+    /// What the body returned before the headers were sent, unless that was a message.
     early: Option<Polled>,
 }
 
@@ -114,7 +116,7 @@ impl Leaving {
         fits
     }
 
-    /// The next frame. `None`: the answer has to give way.
+    /// The next frame. `None`: the pool has no room for the response.
     fn next(&mut self, content: &mut Content, context: &mut Context<'_>) -> Option<Poll<Polled>> {
         while content.rest.is_empty() {
             // The encoder can use its buffer again only if nothing refers to it.
@@ -124,7 +126,8 @@ impl Leaving {
                 None => Pin::new(&mut content.body).poll_frame(context),
             };
             let Poll::Ready(polled) = polled else {
-                // The caller is not to blame for a stream that has nothing to send.
+                // A stream that has nothing to send is not stalled by its caller, so it is not
+                // charged.
                 content.charge = None;
                 content.task = Some(context.waker().clone());
                 return Some(Poll::Pending);
@@ -141,7 +144,7 @@ impl Leaving {
         Some(Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(piece))))))
     }
 
-    /// The last frame of an answer that was cut off.
+    /// The last frame of an evicted response.
     fn failure(&self) -> Result<Frame<Bytes>, Status> {
         let mut trailers = HeaderMap::new();
         match self.protocol {
@@ -153,7 +156,7 @@ impl Leaving {
     }
 }
 
-/// The data of a frame, or else what was polled.
+/// The data of a frame. Anything else that was polled is returned as the error.
 #[allow(clippy::result_large_err, reason = "it is no error, and is moved only once")]
 fn message_of(polled: Polled) -> Result<Bytes, Polled> {
     match polled {
@@ -195,7 +198,7 @@ impl Drop for Leaving {
     }
 }
 
-/// A piece of an answer that HTTP has.
+/// A piece of a response that HTTP holds.
 struct Piece {
     data: Vec<u8>,
     charge: Charge,

@@ -1,15 +1,15 @@
-//! The memory of one port, and who gives way when it is full.
+//! The buffer memory of one port, and its eviction policy.
 //!
 //! No call waits for room, because the bytes would then wait in HTTP's buffers instead. A holder
 //! that does not fit makes room in three steps, and is refused if that is not enough:
 //!
-//! 1. Large holders that have stalled are cut off. Those with the most bytes for the longest time
-//!    come first.
-//! 2. Bytes that HTTP has taken leave only with their connection. If stalled holders still have a
-//!    quarter of the pool, the connections with most of it are closed.
-//! 3. Large holders that began later are cut off. So the oldest calls finish under overload.
+//! 1. Large holders that have stalled are evicted, in the order of their size times the duration of
+//!    the stall.
+//! 2. Bytes that HTTP has taken are freed only with their connection. If stalled holders still have
+//!    a quarter of the pool, the connections with most of it are closed.
+//! 3. Large holders that began later are evicted. So the oldest calls finish under overload.
 //!
-//! Small holders have a reserve, so ordinary calls go on while large ones fill the pool.
+//! Small holders have a reserve, so ordinary calls continue while large ones fill the pool.
 
 use std::cmp::Reverse;
 use std::io;
@@ -23,21 +23,21 @@ use holdfast_node_base::metric_definitions::BUFFERS_FULL_TOTAL;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::heads::Heads;
+use super::heads::HeaderLimit;
 use super::holder::{Holder, Size};
 
-/// After a search for room has failed, later calls are refused for this long without another. A
-/// search visits all holders.
+/// After eviction has failed to make room, newer calls are refused for this long without another
+/// attempt, because each attempt scans all holders.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The memory for the requests and answers of one port.
+/// The memory for the requests and responses of one port.
 pub(crate) struct Pool {
     port: &'static str,
-    /// Without the reserve, which is a quarter more.
+    /// The size of the pool. Small holders may use a reserve of another quarter.
     pub(super) bytes_max: usize,
     bytes: AtomicUsize,
-    connections: Members<Buffers>,
-    /// When the last search for room failed. It is locked during a search.
+    connections: WeakList<Buffers>,
+    /// When eviction last failed to make room. It is locked during an eviction.
     failed: Mutex<Option<Instant>>,
 }
 
@@ -47,7 +47,7 @@ impl Pool {
             port,
             bytes_max,
             bytes: AtomicUsize::new(0),
-            connections: Members::new(),
+            connections: WeakList::new(),
             failed: Mutex::new(None),
         })
     }
@@ -56,8 +56,8 @@ impl Pool {
     pub(crate) fn connect(self: &Arc<Self>) -> Arc<Buffers> {
         let buffers = Arc::new(Buffers {
             pool: self.clone(),
-            heads: Heads::default(),
-            holders: Members::new(),
+            heads: HeaderLimit::default(),
+            holders: WeakList::new(),
             is_closed: AtomicBool::new(false),
             task: AtomicWaker::new(),
         });
@@ -77,7 +77,7 @@ impl Pool {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Counts something that had to give way.
+    /// Counts a call or a connection that was refused or evicted.
     pub(super) fn count_refusal(&self) {
         metrics::counter!(BUFFERS_FULL_TOTAL, "port" => self.port).increment(1);
     }
@@ -106,7 +106,7 @@ impl Pool {
         for connection in self.connections.all() {
             let holders = connection.holders.all();
             if connection.is_closed.load(Ordering::Acquire) {
-                // Its memory is free as soon as its task runs.
+                // This connection is already closed. Its memory is freed as soon as its task runs.
                 limit += holders.iter().map(|holder| holder.bytes()).sum::<usize>();
                 continue;
             }
@@ -122,26 +122,26 @@ impl Pool {
         let cost = |holder: &Holder| Some(holder.stalled_for(now)?.as_millis() * holder.bytes() as u128);
         large.sort_by_cached_key(|holder| Reverse(cost(holder)));
         let stalled = large.iter().filter(|holder| holder.stalled_for(now).is_some());
-        if self.cut_off(stalled, limit) {
+        if self.evict(stalled, limit) {
             return true;
         }
 
         limit += self.close_stalled(&open, now);
 
         large.sort_by_key(|holder| Reverse(holder.began));
-        self.cut_off(
+        self.evict(
             large.iter().take_while(|holder| holder.began > asker.began),
             limit,
         )
     }
 
-    /// Cuts off holders until the pool is within `limit`. Returns whether it is.
-    fn cut_off<'h>(&self, mut holders: impl Iterator<Item = &'h Arc<Holder>>, limit: usize) -> bool {
+    /// Evicts holders until the pool is within `limit`. Returns whether it is.
+    fn evict<'h>(&self, mut holders: impl Iterator<Item = &'h Arc<Holder>>, limit: usize) -> bool {
         while self.bytes() > limit {
             let Some(holder) = holders.next() else {
                 return false;
             };
-            if holder.cut_off() {
+            if holder.evict() {
                 self.count_refusal();
             }
         }
@@ -175,11 +175,11 @@ impl Pool {
     }
 }
 
-/// The requests and answers of one connection.
+/// The requests and responses of one connection.
 pub(crate) struct Buffers {
     pub(super) pool: Arc<Pool>,
-    pub(crate) heads: Heads,
-    holders: Members<Holder>,
+    pub(crate) heads: HeaderLimit,
+    holders: WeakList<Holder>,
     is_closed: AtomicBool,
     task: AtomicWaker,
 }
@@ -200,19 +200,20 @@ impl Buffers {
     }
 }
 
-/// A list that its members leave by being dropped.
-struct Members<T>(Mutex<Vec<Weak<T>>>);
+/// A list of weak references, from which dropped entries are pruned.
+struct WeakList<T>(Mutex<Vec<Weak<T>>>);
 
-impl<T> Members<T> {
+impl<T> WeakList<T> {
     fn new() -> Self {
-        Members(Mutex::new(Vec::new()))
+        WeakList(Mutex::new(Vec::new()))
     }
 
     fn add(&self, member: &Arc<T>) {
         let mut members = self.0.lock();
         if members.len() == members.capacity() {
             members.retain(|member| member.strong_count() > 0);
-            // As many members can be added as the next cleaning has to visit.
+            // Leaves room for as many additions as the next pruning will scan, so its cost is
+            // amortized.
             let live = members.len();
             members.shrink_to(2 * live + 8);
             members.reserve_exact(live + 8);

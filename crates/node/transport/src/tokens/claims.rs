@@ -8,13 +8,14 @@ use serde_json::Value;
 
 use crate::token::invalid;
 
-/// How far the clock of an issuer may be ahead.
+/// How far an issuer's clock may be ahead, in milliseconds.
 const AHEAD_MS_MAX: u64 = 60_000;
 
 pub(super) struct Claims(Value);
 
 impl Claims {
-    /// They may refuse a token, but admit it only together with its signature.
+    /// Decodes the claims without verifying the signature. They may be used to refuse a token, but
+    /// never to accept one.
     pub(super) fn unverified(token: &[u8]) -> Result<Self, Problem> {
         let claims = jsonwebtoken::dangerous::insecure_decode_claims(token);
         claims
@@ -39,7 +40,7 @@ impl Claims {
         self.time("iat")
     }
 
-    /// When the token expires, unless it is not valid yet.
+    /// When the token expires. Fails if it is not valid yet.
     pub(super) fn expiry(&self, now: Millis) -> Result<Millis, Problem> {
         let has_begun = self
             .time("nbf")
@@ -72,7 +73,8 @@ impl Claims {
         }
         let value = self.0[claim].as_str().unwrap_or_default();
         let caller = format!("{TOKEN_CALLER}{name}:{value}");
-        // Other text has several spellings, and a rule with `none` would refuse only one of them.
+        // Only ASCII: other text has several spellings, and a rule with `none` would deny only one
+        // of them.
         let is_plain =
             value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') && value == value.trim();
         if value.is_empty() || caller.len() > CALLER_BYTES_MAX || !is_plain {

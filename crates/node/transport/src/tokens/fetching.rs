@@ -12,7 +12,7 @@ use reqwest::{Certificate, Client, Url};
 use rustls::CertificateError;
 use serde_json::Value;
 
-/// Common firewall rules block a request without one.
+/// Common firewall rules block requests without a user agent.
 const USER_AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ pub(super) fn first_address(section: &IssuerSection) -> Result<Url, String> {
     address(section.keys_url.as_ref().unwrap_or(&discovery))
 }
 
-/// Refuses an address at which a person on the network could replace the keys.
+/// Parses a URL, and refuses one at which an attacker on the network could replace the keys.
 fn address(text: &str) -> Result<Url, String> {
     let is_safe = |url: &Url| {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -84,7 +84,7 @@ async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
     serde_json::from_slice(&body).map_err(|error| format!("{url} does not send JSON: {error}"))
 }
 
-/// The authorities in the file that the setting `ca` names.
+/// The CA certificates in the file that the setting `ca` names.
 pub(super) fn authorities(file: &Path) -> Result<Vec<Certificate>, String> {
     let found = Certificate::from_pem_bundle(text_of(file)?.as_bytes()).ok();
     found
@@ -92,7 +92,8 @@ pub(super) fn authorities(file: &Path) -> Result<Vec<Certificate>, String> {
         .ok_or_else(|| format!("{} is not PEM", file.display()))
 }
 
-/// Each fetch has a new client, because the files of its authority and its token are renewed.
+/// Builds a new client for each fetch, because the CA file and the token file may have been
+/// renewed.
 fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
     // This fails if the process has a default provider already, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -17,10 +17,10 @@ use tokio::sync::Notify;
 use super::fetching;
 use crate::token::invalid;
 
-/// The shortest time between two fetches, however many tokens have unknown keys.
+/// The minimum time between two fetches, however many tokens have unknown keys.
 const PAUSE_MS: u64 = 5_000;
 const PAUSE: Duration = Duration::from_millis(PAUSE_MS);
-/// How much longer the next fetch waits if nothing asks for it.
+/// The additional wait before the next periodic fetch. A token with an unknown key ends it early.
 const REST: Duration = Duration::from_secs(55);
 
 pub(super) struct Issuer {
@@ -42,12 +42,13 @@ struct State {
 pub(super) struct Key {
     published: Jwk,
     pub(super) public: DecodingKey,
-    /// The tokens of this key end when this is dropped.
+    /// Tokens signed with this key become invalid when this is dropped.
     pub(super) trust: Arc<()>,
 }
 
 impl Key {
-    /// `None`: it is for encryption, symmetric, or of an unknown type. RFC 7517 has those ignored.
+    /// Parses a JWK. `None`: it is for encryption, symmetric, or of an unknown type, which RFC 7517
+    /// says to ignore.
     fn read(json: &Value) -> Option<Self> {
         let published = Jwk::deserialize(json).ok()?;
         let public = DecodingKey::from_jwk(&published).ok()?;
@@ -119,7 +120,7 @@ impl Issuer {
         Problem::new(Reason::TokenNotChecked, why)
     }
 
-    /// Has the keys fetched as soon as the pause allows.
+    /// Requests a fetch of the keys as soon as the minimum pause allows.
     pub(super) fn wake(&self) {
         self.wanted.notify_one();
     }
@@ -132,7 +133,7 @@ impl Issuer {
         ))
     }
 
-    /// Fetches the keys again and again. After a failure, the pauses begin short and grow.
+    /// Fetches the keys periodically. After a failure, it retries with exponential backoff.
     pub(super) async fn follow(&self) {
         let mut rest = Duration::ZERO;
         loop {

@@ -9,7 +9,7 @@ use ring::signature::{
 };
 
 /// Whether this key has signed the token.
-pub(super) fn is_right(token: &[u8], algorithm: Algorithm, key: &DecodingKey) -> bool {
+pub(super) fn is_valid(token: &[u8], algorithm: Algorithm, key: &DecodingKey) -> bool {
     let mut parts = token.rsplitn(2, |byte| *byte == b'.');
     let signed = parts.next().map(|text| URL_SAFE_NO_PAD.decode(text));
     let (Some(Ok(signed)), Some(message)) = (signed, parts.next()) else {

@@ -1,12 +1,12 @@
-//! The order in which the items of an import stream take effect until an upgrade from release 0.1.0
-//! is final. After that, items are sent together and keep their order.
+//! Orders the items of an import stream at feature level 1. At higher levels, items are sent in
+//! batches that keep their order.
 //!
 //! Many items are in progress at once, and the leader may finish them in any order. That order must
 //! not decide which of two items for the same account wins. So an item waits until all earlier
 //! items of its account are finished. It also waits for earlier items with one of its identifiers,
 //! so that the first of them gets it.
 //!
-//! Ids and identifiers are compared without case and punctuation, because the realm's rules may
+//! IDs and identifiers are compared without case and punctuation, because the realm's rules may
 //! treat such spellings as the same. An item that waits without need is only a little slower.
 
 use std::collections::HashMap;
@@ -16,16 +16,16 @@ use tokio::sync::watch;
 
 use crate::level1::latches::hashed;
 
-/// The newest items of a stream, by the keys that they may change.
+/// The last item of a stream for each key that the stream may change.
 #[derive(Default)]
 pub struct Order {
     /// For each key, whether the newest item with this key is finished.
     newest: HashMap<u64, watch::Receiver<bool>>,
-    /// Finished items are forgotten when there are this many keys.
-    crowded: usize,
+    /// The size of `newest` at which finished items are pruned.
+    prune_at: usize,
 }
 
-/// The place of one item in the order.
+/// One item's position in the order: the earlier items that it must wait for.
 pub struct Turn {
     earlier: Vec<watch::Receiver<bool>>,
     finished: watch::Sender<bool>,
@@ -34,9 +34,9 @@ pub struct Turn {
 impl Order {
     /// Adds the next item of the stream.
     pub fn add(&mut self, item: &v1::ImportItem) -> Turn {
-        if self.newest.len() >= self.crowded {
+        if self.newest.len() >= self.prune_at {
             self.newest.retain(|_, finished| !*finished.borrow());
-            self.crowded = self.newest.len() * 2 + 64;
+            self.prune_at = self.newest.len() * 2 + 64;
         }
         let keys = keys(item);
         let earlier = keys.iter().filter_map(|key| self.newest.get(key).cloned());
@@ -62,21 +62,22 @@ impl Turn {
         }
     }
 
-    /// Lets later items with the same keys begin, because this one has its final result.
+    /// Marks this item as finished, which lets later items with the same keys begin.
     pub fn finish(&self) {
         self.finished.send_replace(true);
     }
 }
 
-/// The hashes of the account's id and identifiers. Two keys with the same hash are harmless.
+/// The hashes of the account's ID and identifiers. Two keys with the same hash are harmless.
 fn keys(item: &v1::ImportItem) -> Vec<u64> {
-    let account = (!item.account_id.is_empty()).then(|| hashed(plain(&item.account_id)));
+    let account = (!item.account_id.is_empty()).then(|| hashed(normalized(&item.account_id)));
     let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
-    let identifiers = identifiers.map(|one| hashed((one.kind, plain(&one.issuer), plain(&one.value))));
+    let identifiers =
+        identifiers.map(|one| hashed((one.kind, normalized(&one.issuer), normalized(&one.value))));
     account.into_iter().chain(identifiers).collect()
 }
 
-fn plain(text: &str) -> String {
+fn normalized(text: &str) -> String {
     let letters = text.chars().filter(|c| c.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }

@@ -1,16 +1,16 @@
 //! Latches: while a request is evaluated, no other request is evaluated against the same keys.
 //!
-//! They are used until an upgrade from 0.1.0 is final. After that, the
-//! [`sequencer`](crate::sequencer) evaluates all requests in turn.
+//! They are used until an upgrade from 0.1.0 is finalized. After that, the
+//! [`sequencer`](crate::sequencer) evaluates all requests serially.
 //!
 //! Without latches, two such requests would often be evaluated on the same rows. Only the first
 //! could take effect, and the second would have to be evaluated again. So latches save work, but
 //! correctness does not depend on them. They exist only in the leader's memory, and are gone after
 //! a crash.
 //!
-//! Each key has a queue, first come, first served. A request takes its keys in ascending order, so
-//! requests cannot deadlock. It releases them when its proposal is applied or its term is over. It
-//! does not release them when its caller leaves, because the proposal may still be in progress.
+//! Each key has a FIFO queue. A request takes its keys in ascending order, so requests cannot
+//! deadlock. It releases them when its proposal is applied or its term is over. It does not release
+//! them when its caller gives up, because the proposal may still be in progress.
 //!
 //! A key is identified by its hash. Two keys with the same hash share a queue, which is harmless.
 

@@ -13,7 +13,7 @@
 //! - The items of an import are sent one by one, and `import_order` keeps those of one account in
 //!   order.
 //!
-//! A release that requires a final upgrade can delete this folder and
+//! A release that requires a finalized upgrade can delete this folder and
 //! `node-streams/src/import/level1.rs`.
 
 pub mod import_order;
@@ -39,20 +39,21 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use super::answered;
 use super::evaluation::{
-    ATTEMPTS, NoPlan, allow, applied, contended, count, current_stamp, evaluate_on, outcome, room_for,
+    ATTEMPTS, NoPlan, applied, contention_error, count, current_stamp, evaluate_on, outcome,
+    require_disk_space_for, require_rights,
 };
 use super::proposal::{ProposalOutcome, leading, proposal_outcome, propose};
+use super::wait_for_answer;
 use crate::Writer;
 use crate::jobs::{Answer, Done, Progress};
 use crate::level1::latches::LatchGuard;
 
-/// This many requests that arrived together are in progress at once. They have a single permit, so
-/// they must not use much more memory than one.
+/// How many requests of one batch run concurrently. They share one permit, so they must not use
+/// much more memory than a single request.
 const AT_ONCE: usize = 16;
 
-/// Carries out each request separately, and returns the answers in the same order.
+/// Executes each request separately, and returns the answers in the same order.
 pub(super) async fn run_all(
     writer: &Arc<Writer>,
     requests: Vec<Request>,
@@ -86,7 +87,7 @@ async fn run(
     // Boxed, because the runtime would otherwise move this large future more than once.
     let work = Timeline::current().follow(Box::pin(work));
     writer.node.tasks.spawn(work.in_current_span());
-    answered(answer, &progress, deadline).await?
+    wait_for_answer(answer, &progress, deadline).await?
 }
 
 async fn attempts(
@@ -95,7 +96,7 @@ async fn attempts(
     deadline: Deadline,
     progress: &Progress,
 ) -> Result<Done, Failure> {
-    // Whether a quorum has followed this leader since the call began. A leader that was deposed
+    // Whether a quorum has confirmed this leader since the call began. A leader that was deposed
     // without noticing may lack the record of this request, or later changes of its account.
     let mut confirmed = false;
     let mut attempt = 0;
@@ -126,11 +127,11 @@ async fn attempts(
             }
         };
         let realm = realms::by_number(&writer.shard, &writer.shard.group.view(), request.realm)?;
-        allow(&writer.shard, request, &realm.value, &plan.rights)?;
+        require_rights(&writer.shard, request, &realm.value, &plan.rights)?;
         attempt += 1;
         // Checked only now, because the outcome of an earlier call must be returned even if the
         // disk is full.
-        room_for(&writer.node, request)?;
+        require_disk_space_for(&writer.node, request)?;
         let mutation =
             encode_plan(&rows, &plan).map_err(|error| writer.shard.stop_on_unreadable_row(&error))?;
         if !progress.propose() {
@@ -142,7 +143,7 @@ async fn attempts(
                 count(outcome(&answer));
                 return answer;
             }
-            ProposalOutcome::LookAgain => {
+            ProposalOutcome::Conflict => {
                 reached!("write.evaluated-again");
                 count("guard_failed");
                 progress.undo();
@@ -151,7 +152,7 @@ async fn attempts(
             }
         }
     }
-    Err(contended())
+    Err(contention_error())
 }
 
 /// Takes the latches of all keys that the request is known to touch.
@@ -159,7 +160,7 @@ async fn latch(writer: &Writer, request: &Request, deadline: Deadline) -> Result
     stages::enter(Stage::Latch);
     let began = Instant::now();
     let realm = realms::by_number(&writer.shard, &writer.shard.group.view(), request.realm)?;
-    // The simulation skips latches now and then, because correctness must depend on guards only.
+    // The simulation skips latches at random, because correctness must depend on guards only.
     let keys = if unlucky!("write.latches-skipped") {
         Vec::new()
     } else {

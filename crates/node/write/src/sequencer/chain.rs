@@ -1,4 +1,4 @@
-//! The entries in progress.
+//! The chain of log entries in flight: proposed, but not yet applied.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -12,21 +12,21 @@ use tokio::time::Instant;
 use super::entry::Entry;
 use super::pace::Pace;
 
-/// Maximum number of entries in progress: while one is committed, the next is evaluated.
+/// Maximum number of entries in flight: while one is committed, the next is evaluated.
 const ENTRIES_IN_PROGRESS_MAX: usize = 2;
 
-/// The entries in progress, each evaluated on top of the one before.
+/// The entries in flight, each evaluated on top of the one before.
 #[derive(Default)]
 pub(super) struct Chain {
-    /// The term of all of them.
+    /// The term in which the entries were proposed.
     pub(super) term: u64,
-    /// The state once all of them are applied. `None`: there are none.
+    /// The state after the last entry. `None`: no entry is in flight.
     pub(super) tip: Option<State>,
-    /// The rows that each of them writes, oldest first.
+    /// The rows that each entry writes, oldest first.
     pub(super) written: VecDeque<Arc<Written>>,
-    /// Whether each of them was applied, in the same order. Empty until that is known.
+    /// Whether each entry was applied, oldest first. Unset until its outcome is known.
     pub(super) outcomes: VecDeque<Arc<OnceLock<bool>>>,
-    /// The number of calls in each of them, and when it was proposed.
+    /// The number of client calls in each entry, and when it was proposed.
     proposals: VecDeque<(usize, Instant)>,
     pace: Pace,
     /// Notified after each outcome.
@@ -35,22 +35,22 @@ pub(super) struct Chain {
 
 impl Chain {
     /// Whether this entry may be proposed now.
-    pub(super) fn has_place_for(&self, entry: &Entry<'_>) -> bool {
+    pub(super) fn may_propose(&self, entry: &Entry<'_>) -> bool {
         match self.outcomes.len() {
             0 => self.held_until(entry).is_none(),
-            length => length < ENTRIES_IN_PROGRESS_MAX && entry.is_worth_a_round(),
+            length => length < ENTRIES_IN_PROGRESS_MAX && entry.is_worth_pipelining(),
         }
     }
 
-    /// Until when this entry waits for more requests, although none is in progress.
+    /// Until when this entry is delayed to collect more requests, although no entry is in flight.
     pub(super) fn held_until(&self, entry: &Entry<'_>) -> Option<Instant> {
-        // Bulk work sends its next step only after this one, so it would only lose time.
+        // Bulk work sends its next step only after this one, so a delay would collect nothing.
         let may_wait = self.outcomes.is_empty() && !entry.is_full() && !entry.has_bulk_work();
         self.pace.held_until(entry.evaluations()).filter(|_| may_wait)
     }
 
-    /// Adds an entry that is proposed on top of the others, with the requests of this many calls.
-    /// The result must be called once, with whether the entry was applied.
+    /// Appends a proposed entry that holds the requests of `calls` client calls. The returned
+    /// closure must be called once, with whether the entry was applied.
     pub(super) fn add(
         &mut self,
         term: u64,
@@ -72,8 +72,7 @@ impl Chain {
     }
 
     /// Waits until the oldest entry is applied, and removes it. Returns false if any entry has
-    /// failed: Raft may refuse one while those before it wait for a quorum. If the future is
-    /// dropped, nothing is lost.
+    /// failed: Raft may refuse one while those before it wait for a quorum. This is cancel-safe.
     ///
     /// `waiting`: the number of requests that wait for the next entry.
     pub(super) async fn next_outcome(&mut self, waiting: usize) -> bool {
@@ -92,7 +91,7 @@ impl Chain {
                     self.pace.applied(calls, waiting, proposed.elapsed());
                 }
                 if self.outcomes.is_empty() {
-                    // The next entry begins on what is applied.
+                    // The next entry is evaluated on the applied state.
                     self.tip = None;
                 }
                 return true;

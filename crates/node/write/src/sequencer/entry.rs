@@ -1,4 +1,4 @@
-//! The construction of an entry: each request is evaluated on the rows of the ones before.
+//! Builds a log entry. Each request is evaluated on the rows that the previous ones wrote.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use holdfast_wire::status::Reason;
 use super::tally::Tally;
 use super::{Chain, Prepared};
 use crate::evaluator::{Change, Evaluator, IS_CHECKED, Verdict};
-use crate::jobs::{Answer, Job, Rows};
-use crate::queue::Waiting;
+use crate::jobs::{Answer, Job, RawMutation};
+use crate::queue::QueueItem;
 use crate::{Writer, evaluation, preparation, usage};
 
 /// An entry takes no more jobs once it has this many requests, or rows with this many bytes.
@@ -31,25 +31,26 @@ const ENTRY_BYTES: usize = 512 * 1024;
 /// again. A small request may rewrite a record of a MiB, so a job's rows may be far larger than
 /// its message. If members could not receive an entry, nothing after it would be committed either.
 const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Number of requests that are taken before other tasks may use the thread. Each takes some 30 µs
-/// if it must be evaluated again.
-const TURN: usize = 32;
+/// How many requests are evaluated before yielding to other tasks. Each takes some 30 µs if it must
+/// be evaluated again.
+const EVALUATIONS_PER_YIELD: usize = 32;
 
 /// An entry under construction.
 pub(super) struct Entry<'c> {
     writer: &'c Arc<Writer>,
-    /// The applied rows, those of the chain and those of this entry. Its state is the one on which
-    /// the entry is evaluated, with the stamp of the last change so far.
+    /// Evaluates on the applied rows, overlaid with the chain and with this entry. Its state is the
+    /// entry's base state, with the stamp of the latest change.
     on: Evaluator,
-    /// The data key that seals the secrets of this entry.
+    /// The data key that encrypts the secrets of this entry.
     key_id: Option<u8>,
-    /// The rules with those of the chain, so that no later entry has a write of a stopped caller.
+    /// The access rules, including changes in flight, so that stopping a caller takes effect at
+    /// once.
     rules: Option<Arc<Versioned<AccessRules>>>,
-    /// The cluster that has replaced this one.
+    /// The restored cluster that has fenced this one, if any.
     successor: Option<String>,
     /// Change events, in order.
     events: Vec<Bytes>,
-    /// The changes, if they are to be checked.
+    /// The individual mutations, if replicas are to verify them.
     evaluated: Vec<Evaluated>,
     prepared: Vec<Prepared>,
     tally: Tally,
@@ -57,8 +58,8 @@ pub(super) struct Entry<'c> {
     bytes: usize,
 }
 
-/// What it takes to remove a job from the entry again.
-struct Undo {
+/// A savepoint, to roll a job back out of the entry.
+struct Savepoint {
     stamp: Stamp,
     events: usize,
     evaluated: usize,
@@ -67,12 +68,12 @@ struct Undo {
 }
 
 /// An entry to propose.
-pub(super) struct Ready {
+pub(super) struct FinishedEntry {
     /// The only term in which it may be proposed.
     pub(super) term: u64,
     /// The digest of the state that it was evaluated on.
     pub(super) base: [u8; 16],
-    /// Whether its answers rest on a time that the log has not reached.
+    /// Whether its answers depend on a time that the log clock has not reached.
     pub(super) has_moved_clock: bool,
     pub(super) command: Command,
     /// The state once it is applied.
@@ -83,7 +84,7 @@ pub(super) struct Ready {
 }
 
 impl<'c> Entry<'c> {
-    /// Begins an entry on top of those in progress.
+    /// Begins an entry on top of the entries in flight.
     pub(super) fn begin(writer: &'c Arc<Writer>, chain: &Chain, term: u64) -> Result<Self, Failure> {
         let in_progress = chain.written.iter().cloned().collect();
         let on = Evaluator::new(&writer.shard, term, in_progress, chain.tip.clone())?;
@@ -119,22 +120,22 @@ impl<'c> Entry<'c> {
         self.evaluations >= ENTRY_REQUESTS || self.bytes >= ENTRY_BYTES
     }
 
-    /// Whether the entry is large enough to be proposed while others are in progress.
-    pub(super) fn is_worth_a_round(&self) -> bool {
+    /// Whether the entry is large enough to be proposed while others are in flight.
+    pub(super) fn is_worth_pipelining(&self) -> bool {
         self.evaluations >= ROUND_REQUESTS || self.bytes >= ENTRY_BYTES
     }
 
-    /// Whether it has anything but the requests of clients.
+    /// Whether the entry has imports or internal writes.
     pub(super) fn has_bulk_work(&self) -> bool {
         !self.prepared.iter().all(Prepared::is_call)
     }
 
-    pub(super) async fn take(&mut self, waiting: Waiting) {
-        // The entry may have waited for those in progress since it began.
+    pub(super) async fn take(&mut self, waiting: QueueItem) {
+        // The entry may have waited for the entries in flight since the clock was last read.
         self.on.read_clock();
         match waiting {
-            Waiting::Job(job) => self.take_job(job).await,
-            Waiting::Rows(rows) => {
+            QueueItem::Job(job) => self.take_job(job).await,
+            QueueItem::RawMutation(rows) => {
                 self.take_rows(rows);
                 self.end_evaluation().await;
             }
@@ -142,7 +143,7 @@ impl<'c> Entry<'c> {
     }
 
     async fn take_job(&mut self, mut job: Box<Job>) {
-        // If the caller has left, it was told that nothing happened.
+        // A caller that has given up was told that nothing happened, so its job is dropped.
         if !job.progress.propose() {
             return;
         }
@@ -151,14 +152,14 @@ impl<'c> Entry<'c> {
         let Some(answers) = self.add_requests(&mut job, &mut undo.rows).await else {
             self.take_back(undo);
             job.progress.undo();
-            return preparation::set_aside(self.writer, Waiting::Job(job));
+            return preparation::defer(self.writer, QueueItem::Job(job));
         };
-        // Each change takes a stamp.
+        // Each write advances the stamp.
         let changes = self.on.state.stamp != undo.stamp;
         if !changes && planted!("answer-before-its-predecessor") {
             return job.finish(answers);
         }
-        // Until the entry is proposed.
+        // The job now waits for the entry to be proposed.
         job.timeline.enter(Stage::Latch);
         self.prepared.push(Prepared::Job {
             job,
@@ -167,16 +168,16 @@ impl<'c> Entry<'c> {
         });
     }
 
-    /// Lets other tasks use the thread now and then.
+    /// Counts an evaluation, and periodically yields to other tasks.
     async fn end_evaluation(&mut self) {
         self.evaluations += 1;
-        if self.evaluations.is_multiple_of(TURN) {
+        if self.evaluations.is_multiple_of(EVALUATIONS_PER_YIELD) {
             tokio::task::yield_now().await;
         }
     }
 
     /// Adds the rows of a job's requests. Returns the answers for when the entry is applied, or
-    /// `None` if a request needs a file.
+    /// `None` if a request needs a row that is not in memory.
     async fn add_requests(&mut self, job: &mut Job, replaced: &mut Vec<Replaced>) -> Option<Vec<Answer>> {
         let (length, is_import) = (job.requests.len(), job.is_import());
         let mut answers = Vec::with_capacity(length);
@@ -184,15 +185,15 @@ impl<'c> Entry<'c> {
         let mut requests = job.requests.iter().zip(&mut job.early.readings);
         while let Some((request, reading)) = requests.next() {
             if self.bytes >= ENTRY_BYTES_MAX {
-                answers.resize(length, Err(left_out()));
+                answers.resize(length, Err(entry_full()));
                 break;
             }
-            let verdict = self.on.renew(request, reading).map(|()| reading.take());
+            let verdict = self.on.revalidate(request, reading).map(|()| reading.take());
             self.end_evaluation().await;
             let Some(verdict) = verdict.transpose() else {
-                // The rows that the other requests lack are fetched at the same time.
+                // Collects the missing rows of the other requests, so that one fetch gets them all.
                 for (request, reading) in requests {
-                    drop(self.on.renew(request, reading));
+                    drop(self.on.revalidate(request, reading));
                     self.end_evaluation().await;
                 }
                 return None;
@@ -202,7 +203,8 @@ impl<'c> Entry<'c> {
                     outcomes.push(outcome);
                     answers.push(answer);
                 }
-                // This item will be sent again. So the ones after it must not take effect before.
+                // The import will retry this item, so the later items must not take effect before
+                // it.
                 Err(failure) if is_import => {
                     answers.resize(length, Err(failure));
                     break;
@@ -236,14 +238,15 @@ impl<'c> Entry<'c> {
             Ok(change) => change,
             Err(no_plan) => return no_plan.answer(&writer.shard, request),
         };
-        // Passes and seals go on. They have no request id, and erase no one.
+        // A fenced cluster still runs cleanup and re-encryption. They have no request ID, and erase
+        // no account.
         if request.request_id.is_some() || !erasures.is_empty() {
             fence::refuse(self.successor.as_deref())?;
         }
         if let Some(rules) = &self.rules {
             evaluation::refuse_stopped(&rules.value, request)?;
         }
-        evaluation::allow(&writer.shard, request, &realm.value, &rights)?;
+        evaluation::require_rights(&writer.shard, request, &realm.value, &rights)?;
         let floor = self.on.state.request_floor;
         if mutation.request_birth.is_some_and(|birth| birth < floor) {
             let rejection = Rejection::RequestIdExpired { oldest: floor };
@@ -252,7 +255,7 @@ impl<'c> Entry<'c> {
                 Err(evaluation::rejected(&writer.shard, request, &rejection)),
             ));
         }
-        evaluation::room_for(&writer.node, request)?;
+        evaluation::require_disk_space_for(&writer.node, request)?;
         usage::count(
             &writer.shard,
             &*self.on.view,
@@ -270,8 +273,8 @@ impl<'c> Entry<'c> {
         Ok((evaluation::outcome(&answer), answer))
     }
 
-    fn undo(&self) -> Undo {
-        Undo {
+    fn undo(&self) -> Savepoint {
+        Savepoint {
             stamp: self.on.state.stamp,
             events: self.events.len(),
             evaluated: self.evaluated.len(),
@@ -280,7 +283,7 @@ impl<'c> Entry<'c> {
         }
     }
 
-    fn take_back(&mut self, undo: Undo) {
+    fn take_back(&mut self, undo: Savepoint) {
         if !undo.rows.is_empty() {
             reached!("sequencer.job-taken-back");
         }
@@ -291,16 +294,16 @@ impl<'c> Entry<'c> {
         self.bytes = undo.bytes;
     }
 
-    /// Adds the rows of a mutation if its guards hold on the rows as they will be.
-    fn take_rows(&mut self, mut rows: Box<Rows>) {
+    /// Adds the rows of a mutation if its guards hold on the proposed state.
+    fn take_rows(&mut self, mut rows: Box<RawMutation>) {
         if rows.term != self.on.term {
             return rows.finish(Err(ProposeError::NotAppended { leader: None }));
         }
         let view: Arc<dyn View> = self.on.view.clone();
-        let Rows { mutation, guards, .. } = &mut *rows;
+        let RawMutation { mutation, guards, .. } = &mut *rows;
         let checked = guards.move_to(&*view).map_err(|error| error.to_string());
         let checked = checked.and_then(|()| {
-            guards.compute(&view, |view| Rows::failed_guard(mutation, view));
+            guards.compute(&view, |view| RawMutation::failed_guard(mutation, view));
             guards.take().transpose()
         });
         let floor = self.on.state.request_floor;
@@ -309,7 +312,7 @@ impl<'c> Entry<'c> {
                 self.writer.shard.stop_on_unreadable_row(&error);
                 return rows.finish(Err(preparation::unreadable()));
             }
-            Ok(None) => return preparation::set_aside(self.writer, Waiting::Rows(rows)),
+            Ok(None) => return preparation::defer(self.writer, QueueItem::RawMutation(rows)),
             _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
             Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
             Ok(Some(None)) => {
@@ -320,10 +323,10 @@ impl<'c> Entry<'c> {
                 Reply::Applied { stamp }
             }
         };
-        self.prepared.push(Prepared::Rows { rows, reply });
+        self.prepared.push(Prepared::RawMutation { rows, reply });
     }
 
-    /// Adds the rows of one change, with the next stamp. Fails if its secrets cannot be sealed.
+    /// Adds the rows of one change, with the next stamp. Fails if its secrets cannot be encrypted.
     fn add(&mut self, mut mutation: Mutation, replaced: &mut Vec<Replaced>) -> Result<(), EngineError> {
         keys::seal(&mut mutation.writes, self.key_id, &self.writer.shard.keys.ring)?;
         let stamp = self.on.state.stamp.next(self.on.wall);
@@ -346,14 +349,14 @@ impl<'c> Entry<'c> {
         Ok(())
     }
 
-    /// Gives the entry up, and returns what was evaluated for it.
+    /// Abandons the entry, and returns its evaluated items.
     pub(super) fn into_prepared(self) -> Vec<Prepared> {
         self.tally.count_as_failed();
         self.prepared
     }
 
-    /// Ends the construction.
-    pub(super) fn close(self) -> Ready {
+    /// Finishes the entry, and encodes it as a command.
+    pub(super) fn close(self) -> FinishedEntry {
         let written = self.on.view.take();
         let mut rows = BytesMut::with_capacity(self.bytes * 5 / 4);
         written.for_each(|family, key, value| add_row(&mut rows, family, key, value));
@@ -363,7 +366,7 @@ impl<'c> Entry<'c> {
         let sequenced = Sequenced {
             base: self.on.state.digest,
             seed: rand::random(),
-            // Later than before, even if there are no rows.
+            // The stamp advances even if the entry has no rows.
             stamp: self.on.state.stamp.next(self.on.wall),
             rows: rows.freeze(),
             evaluated: self.evaluated,
@@ -373,7 +376,7 @@ impl<'c> Entry<'c> {
             digest: sequenced.digest(),
             ..self.on.state
         };
-        Ready {
+        FinishedEntry {
             term: self.on.term,
             base: self.on.state.digest,
             has_moved_clock: self.on.has_moved_clock,
@@ -391,9 +394,9 @@ impl<'c> Entry<'c> {
     }
 }
 
-/// The failure of a request for which the entry has no room. It makes the sender repeat the whole
-/// job. The requests that were carried out then get their recorded outcome, which takes no room.
-fn left_out() -> Failure {
+/// The failure of a request that does not fit into the entry. It makes the sender retry the whole
+/// job. The requests that were executed then get their recorded outcome, which needs no space.
+fn entry_full() -> Failure {
     let why = "the changes before this one fill a log entry; send it again with the same request id";
     Failure::new(Reason::OutcomeUnknown, why)
 }

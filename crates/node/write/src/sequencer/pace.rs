@@ -1,24 +1,24 @@
-//! Group commit that follows the load.
+//! Adaptive group commit.
 //!
-//! A log entry costs all members about as much as ten requests, whatever is in it. A sequencer that
-//! proposes as soon as it can therefore turns any spare CPU time into more entries. So it holds the
-//! next entry for a moment while commits take longer than they could: the nodes are busy then, and
-//! the time is better spent on requests. A lone write never waits, and the hold ends as soon as
-//! all callers that were writing have sent their next request.
+//! A log entry costs the members about as much as ten requests, whatever its size. A sequencer that
+//! proposes as early as possible therefore turns all spare CPU time into more entries. So it
+//! briefly delays the next entry while commits are slower than their recent minimum, which shows
+//! that the nodes are busy. A lone write never waits, and the delay ends as soon as all active
+//! writers have sent their next request.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The longest hold.
+/// The longest delay.
 const HOLD_MAX: Duration = Duration::from_millis(5);
 /// Timers cannot wait for a shorter time.
 const HOLD_MIN: Duration = Duration::from_millis(1);
-/// An entry with this many calls is worth its cost.
+/// An entry with this many calls is never delayed.
 const HELD_CALLS_MAX: usize = 32;
-/// The mean is that of about this many commits.
+/// The window of the moving average of commit latency, in commits.
 const MEAN_OF: u32 = 16;
-/// The shortest commit is forgotten within a few times this many, because the network or the
+/// The minimum commit latency decays over a few times this many commits, because the network or the
 /// members may have changed.
 const SHORTEST_OF: u32 = 512;
 
@@ -34,8 +34,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Notes that an entry with the requests of this many calls was applied just now, `took` after
-    /// its proposal, and that `waiting` other calls wait for the next entry.
+    /// Records that an entry with the requests of this many calls was applied just now, `took`
+    /// after its proposal, and that `waiting` other calls wait for the next entry.
     pub(super) fn applied(&mut self, calls: usize, waiting: usize, took: Duration) {
         self.writers = calls + waiting;
         let shortest = self
@@ -48,7 +48,7 @@ impl Pace {
         self.due = (calls > 1 && hold >= HOLD_MIN).then(|| Instant::now() + hold);
     }
 
-    /// Until when the next entry is held if it has this many calls. `None`: it is not.
+    /// Until when an entry with this many calls is delayed. `None`: it is proposed at once.
     pub(super) fn held_until(&self, calls: usize) -> Option<Instant> {
         let expects_more = calls < self.writers.min(HELD_CALLS_MAX);
         self.due.filter(|due| expects_more && Instant::now() < *due)

@@ -16,14 +16,14 @@ impl Tally {
         *self.0.entry(outcome).or_default() += 1;
     }
 
-    /// Called when the requests get their answers.
+    /// Adds the outcomes to the metric, when the requests get their answers.
     pub(super) fn count(self) {
         for (outcome, requests) in self.0 {
             metrics::counter!(EVALUATIONS_TOTAL, "outcome" => outcome).increment(requests);
         }
     }
 
-    /// Called when the requests must be evaluated again.
+    /// Counts all requests as `guard_failed`, when they must be evaluated again.
     pub(super) fn count_as_failed(self) {
         let requests = self.0.into_values().sum();
         metrics::counter!(EVALUATIONS_TOTAL, "outcome" => "guard_failed").increment(requests);

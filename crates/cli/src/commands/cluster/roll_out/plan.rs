@@ -310,7 +310,7 @@ fn has_member(leader: &v1::ShardStatus, pod: &str) -> bool {
     members(leader).iter().any(|member| pod_of(member) == pod)
 }
 
-/// A member's id changes when it is rebuilt, but its host does not.
+/// A member's ID changes when it is rebuilt, but its host does not.
 fn pod_of(member: &v1::Member) -> &str {
     member
         .addresses

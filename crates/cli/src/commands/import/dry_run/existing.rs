@@ -25,7 +25,7 @@ impl Existing {
         &self,
         items: impl Iterator<Item = &'a v1::ImportItem>,
     ) -> Result<Option<Accounts>, Failure> {
-        // The check of its line reports an invalid id.
+        // The check of its line reports an invalid ID.
         let ids = items.filter_map(|item| AccountId::new(item.account_id.as_str()).ok());
         let names: BTreeMap<_, _> = ids
             .map(|id| (key(&id), format!("{}/accounts/{id}", self.parent)))

@@ -2,7 +2,7 @@ use holdfast_node::FEATURE_LEVEL;
 
 use super::*;
 
-/// Each word is a node: its id, and letters for what is special. Node 1 leads.
+/// Each word is a node: its ID, and letters for what is special. Node 1 leads.
 ///
 /// `o`: outdated. `x`: crashed. `d`: drained. `l`: a learner. `f`: in another region.
 /// `u`: not ready. `c`: cut off from the leader. `e`: empty, and waiting to join under a new id.
@@ -86,7 +86,7 @@ fn node(id: u64, word: &str) -> v1::NodeStatus {
     }
 }
 
-/// The voters' ids, and those of the others after a `+`.
+/// The voters' IDs, and those of the others after a `+`.
 fn layout(ids: &str) -> Layout {
     let (voters, others) = ids.split_once('+').unwrap_or((ids, ""));
     let [voters, others] = [voters, others].map(|ids| ids.chars().map(String::from).collect::<Vec<_>>());

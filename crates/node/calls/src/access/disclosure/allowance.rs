@@ -1,4 +1,4 @@
-//! Counts the different accounts that each caller has seen on this node within a day.
+//! Counts the distinct accounts that each caller has seen on this node within a day.
 //!
 //! An account counts once, so a program may read the same pages as often as it likes. Only a hash
 //! of each name is kept.
@@ -11,10 +11,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long after a caller's first account its count begins again.
+/// How long after a caller's first account its count resets.
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// What each caller has seen, by its name.
+/// The accounts that each caller has seen, by the caller's name.
 #[derive(Debug, Default)]
 pub struct Allowances(Mutex<BTreeMap<String, Seen>>);
 
@@ -25,13 +25,13 @@ pub(crate) type Reserved = Arc<()>;
 struct Seen {
     until: Instant,
     accounts: BTreeSet<u64>,
-    /// Each change in progress has a clone.
+    /// Each write in progress holds a clone, so the reference count is the number of reservations.
     changing: Reserved,
 }
 
 impl Allowances {
     /// Counts these accounts, unless the caller would then have seen more than `limit`. The error
-    /// is the time until its count begins again.
+    /// is the time until its count resets.
     pub(super) fn take(
         &self,
         caller: &str,
@@ -50,7 +50,7 @@ impl Allowances {
         })
     }
 
-    /// Reserves room for the account of a change. The error is as for [`Self::take`].
+    /// Reserves allowance for the account of one write. The error is as for [`Self::take`].
     pub(super) fn reserve(&self, caller: &str, limit: usize, now: Instant) -> Result<Reserved, Duration> {
         self.with(caller, now, |seen| {
             match seen.accounts.len() + Arc::strong_count(&seen.changing) <= limit {
@@ -60,7 +60,7 @@ impl Allowances {
         })
     }
 
-    /// Counts these accounts in any case.
+    /// Counts these accounts, even beyond the limit.
     pub(super) fn add(&self, caller: &str, accounts: &[&str], now: Instant) {
         self.with(caller, now, |seen| seen.accounts.extend(hashes(accounts)));
     }

@@ -1,4 +1,4 @@
-//! Collections of the realm, and ranges of keys.
+//! Realm-owned collections, and key ranges.
 
 use std::time::Duration;
 
@@ -155,7 +155,7 @@ async fn it_needs_a_lifetime_or_the_declaration_and_its_owner_never_changes() {
     .await;
     api.put(ANN, "notes/a", 1).await;
     api.put(OWN, "cards-old/a", 3).await;
-    // An earlier program sends a collection back without the fields.
+    // An older client sends a collection back without the fields.
     api.set_rule(REALM, "collections", json!({ "cards": {} })).await;
     api.put(OWN, "cards/a", 2).await;
     refuses(json!({ "cards": own }), "never expire").await;

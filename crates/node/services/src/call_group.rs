@@ -1,6 +1,6 @@
-//! What all calls have in common: the caller, the deadline, the permit, the audit and the metrics.
+//! The handling that all calls share: authentication, deadline, admission, audit and metrics.
 //!
-//! A [`Frame`] has that for one call, or for many point reads of a batch (`point_reads`). Only
+//! A [`CallGroup`] does this for one call, or for many point reads of a batch (`point_reads`). Only
 //! [`Service::call`] knows the types of a method. The rest is compiled once for all methods.
 
 use std::marker::PhantomData;
@@ -13,7 +13,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::{self, Observed, Scope, Way};
+use holdfast_node_calls::telemetry::{self, Arrival, CallObserver, CallScope};
 use holdfast_node_calls::{Calls, access, audit};
 use holdfast_types::RealmId;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -21,15 +21,15 @@ use tonic::{Request, Response, Status};
 
 use super::Service;
 
-/// What a handler in a batch gets in place of the metadata and the connection, as an extension of
-/// its request.
+/// The request extension that gives a batched call its context, in place of metadata and a
+/// connection.
 #[derive(Clone)]
 pub(super) struct Batched {
     pub(super) call: Call,
-    pub(super) way: Way,
+    pub(super) arrival: Arrival,
 }
 
-/// A request and the work that answers it.
+/// A type-erased request, and the work that answers it.
 trait Job: Send {
     fn realm(&self) -> Option<RealmId>;
     fn weight(&self) -> usize;
@@ -40,7 +40,7 @@ trait Job: Send {
         Self: 'a;
 }
 
-/// The job of one method. Its work leaves the answer in `answer`.
+/// The [`Job`] of one method. It stores its result in `answer`.
 struct Typed<'a, M, F, T, W> {
     message: M,
     work: F,
@@ -84,8 +84,8 @@ where
 pub(super) type Answer<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 impl Service {
-    /// Runs a call: checks its caller, logs and counts it, and gives it a deadline and, if its
-    /// method needs one, a permit.
+    /// Runs a call: authenticates and authorizes the caller, sets the deadline, takes a permit if
+    /// the method needs one, and records metrics and audit records.
     pub(super) fn call<'a, M, T, W>(
         &'a self,
         request: Request<M>,
@@ -106,94 +106,95 @@ impl Service {
                 answer: &mut answer,
                 future: PhantomData,
             });
-            let head = self.framed(M::METHOD, head, job).await?;
+            let head = self.run_job(M::METHOD, head, job).await?;
             Ok(head.map(|()| answer.expect("a call succeeds only after its work")))
         })
     }
 
-    /// Runs a job, and returns the metadata of its answer.
-    fn framed<'a>(
+    /// Runs a type-erased job, and returns the metadata of its response.
+    fn run_job<'a>(
         &'a self,
         method: &'static Method,
         head: Request<()>,
         job: Box<dyn Job + 'a>,
     ) -> Answer<'a, ()> {
         Box::pin(async move {
-            let (mut call, way) = self.identify(method, head).await?;
+            let (mut call, arrival) = self.identify(method, head).await?;
             call.realm = job.realm();
             let traces = vec![call.trace.clone()];
-            let frame = Frame::begin(&self.calls, method, call, way, traces);
-            let ended = frame.scope().run(frame.audited(job)).await;
-            frame.end_alone(ended).await
+            let call_group = CallGroup::begin(&self.calls, method, call, arrival, traces);
+            let ended = call_group.scope().run(call_group.run_audited(job)).await;
+            call_group.end_alone(ended).await
         })
     }
 
-    /// The context of a call, and how it has come. Answers a call that is for another cluster, or
-    /// whose caller has no valid identity.
+    /// Builds the context of a call. Fails if the call is for another cluster, or its caller has no
+    /// valid identity.
     pub(super) async fn identify(
         &self,
         method: &'static Method,
         head: Request<()>,
-    ) -> Result<(Call, Way), Status> {
+    ) -> Result<(Call, Arrival), Status> {
         let (metadata, mut extensions, ()) = head.into_parts();
-        if let Some(Batched { call, way }) = extensions.remove() {
-            return Ok((call, way));
+        if let Some(Batched { call, arrival }) = extensions.remove() {
+            return Ok((call, arrival));
         }
         let trace = TraceContext::of_call(&metadata, self.calls.sampling_ratio());
         let call = Call::of(&self.calls, &metadata, &extensions, method, &trace);
         self.calls.cluster.check(method, &metadata)?;
         let failure = match call {
-            Ok(call) => return Ok((call, Way::Alone)),
+            Ok(call) => return Ok((call, Arrival::Alone)),
             Err(problem) => Failure::from(problem).for_client(method.has_request_id()),
         };
         // Boxed. Otherwise the future of every call would reserve memory for this rare step.
         Box::pin(async move {
             let refusal = telemetry::observe(&self.calls, method, &trace, async { Err(failure) }).await;
             let deadline = Deadline::of_call(&metadata, method.deadline, method.deadline_max);
-            self.calls.rates.hold_refusal(deadline).await;
+            self.calls.rates.delay_refusal(deadline).await;
             refusal.map(Response::into_inner)
         })
         .await
     }
 }
 
-/// Calls with the same method, caller, realm and deadline, from their admission to their answers.
-pub(super) struct Frame<'a> {
+/// Calls with the same method, caller, realm and deadline, which are admitted and authorized
+/// together.
+pub(super) struct CallGroup<'a> {
     pub(super) calls: &'a Arc<Calls>,
     method: &'static Method,
-    /// It has the trace of the first call.
+    /// The shared context, with the trace of the first call.
     pub(super) call: Call,
-    way: Way,
-    observed: Observed<'a>,
+    arrival: Arrival,
+    observed: CallObserver<'a>,
 }
 
-impl<'a> Frame<'a> {
-    /// A frame with one call for each trace.
+impl<'a> CallGroup<'a> {
+    /// A group with one call for each trace.
     pub(super) fn begin(
         calls: &'a Arc<Calls>,
         method: &'static Method,
         call: Call,
-        way: Way,
+        arrival: Arrival,
         traces: Vec<TraceContext>,
     ) -> Self {
-        let observed = Observed::begin(calls, method, traces, way);
-        Frame {
+        let observed = CallObserver::begin(calls, method, traces, arrival);
+        CallGroup {
             calls,
             method,
             call,
-            way,
+            arrival,
             observed,
         }
     }
 
-    /// Moves a call into a frame of its own.
+    /// Moves a call into a group of its own.
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let (observed, trace) = self.observed.split_off(at);
         let call = Call {
             trace,
             ..self.call.clone()
         };
-        Frame {
+        CallGroup {
             call,
             observed,
             ..*self
@@ -201,13 +202,13 @@ impl<'a> Frame<'a> {
     }
 
     /// The scope in which the work of these calls must run.
-    pub(super) fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> CallScope {
         self.observed.scope(&self.call.trace)
     }
 
     /// The permit for requests of this size, if the method needs one.
     pub(super) fn permit(&self, bytes: usize) -> Result<Option<Permit>, Failure> {
-        if !matches!(self.way, Way::Confirmed(_)) && self.call.deadline.passed() {
+        if !matches!(self.arrival, Arrival::Confirmed(_)) && self.call.deadline.passed() {
             // For example with `connect-timeout-ms: 0`. Later errors would name other causes.
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
@@ -215,39 +216,39 @@ impl<'a> Frame<'a> {
         Work::of(self.method).map(admit).transpose()
     }
 
-    /// Refuses a caller without a role for this method. Reads ask before and after they take their
-    /// view, because this node may not have known the newest rules before.
+    /// Refuses a caller without a role for this method. Reads check before and after they take
+    /// their view, because the read barrier may bring newer access rules.
     pub(super) async fn check_roles(&self) -> Result<(), Failure> {
         access::admit(&self.calls.shard, self.method.callers, &self.call).await
     }
 
     /// Runs a job with its permit, and records it if the audit log needs that.
-    async fn audited(&self, job: Box<dyn Job + '_>) -> Result<(), Failure> {
+    async fn run_audited(&self, job: Box<dyn Job + '_>) -> Result<(), Failure> {
         let (calls, method) = (self.calls, self.method);
         let permit = self.permit(job.encoded_len())?;
         if method.audit == Audit::Refusals {
-            return self.allowed(job, permit).await;
+            return self.run_authorized(job, permit).await;
         }
-        let begun = audit::Begun::new(method, &self.call, || job.encoded());
-        let unfinished = audit::Unfinished::new(calls, &begun);
-        let ended = self.allowed(job, permit).await;
+        let begun = audit::PendingRecord::new(method, &self.call, || job.encoded());
+        let unfinished = audit::CancelGuard::new(calls, &begun);
+        let ended = self.run_authorized(job, permit).await;
         unfinished.finished();
         let error = ended.as_ref().err().map(Failure::reason);
         begun.ended(calls, error, self.call.deadline).await;
-        // An answer may have waited seconds for its audit record.
+        // The node may have failed while the response waited for its audit record.
         if ended.is_ok()
             && Work::of(method).is_some()
-            && let Some(silence) = calls.shard.silence()
+            && let Some(health_failure) = calls.shard.health_failure()
         {
-            return Err(silence);
+            return Err(health_failure);
         }
         ended
     }
 
     /// Runs a job if its caller has a role for this method, and is within its rate limit.
-    async fn allowed(&self, job: Box<dyn Job + '_>, permit: Option<Permit>) -> Result<(), Failure> {
+    async fn run_authorized(&self, job: Box<dyn Job + '_>, permit: Option<Permit>) -> Result<(), Failure> {
         self.check_roles().await?;
-        // After the roles, so that a stranger cannot use up the share of a realm.
+        // After authorization, so that an unauthorized caller cannot use up a realm's rate limit.
         if self.method.is_on_client_port() {
             let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
             self.calls.rates.admit(&limits, job.weight())?;
@@ -259,7 +260,7 @@ impl<'a> Frame<'a> {
         ended
     }
 
-    /// Ends a call, and returns its answer as the client gets it.
+    /// Ends the call at index `at`, and returns its response as the client gets it.
     pub(super) fn end<T>(&mut self, at: usize, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         if let (Err(failure), Audit::Refusals) = (&result, self.method.audit) {
             audit::failed(self.calls, &self.call, self.method, failure.reason());
@@ -267,19 +268,19 @@ impl<'a> Frame<'a> {
         let result = self.calls.node.unless_failed(result);
         let result = result.map_err(|failure| failure.for_client(self.method.has_request_id()));
         let mut answer = self.observed.end(at, result);
-        if self.way == Way::Alone {
+        if self.arrival == Arrival::Alone {
             telemetry::add_metadata(self.calls, self.method, &self.call.trace, &mut answer);
         }
         answer
     }
 
-    /// Ends the only call. A refusal by a rate limit may be held back, which slows a flood down.
+    /// Ends the group's only call. A rate-limit refusal may be delayed, which slows down a flood.
     pub(super) async fn end_alone<T>(mut self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
         let is_limited = matches!(&result, Err(failure) if failure.reason() == Reason::RateShareUsed);
         let answer = self.end(0, result);
         if is_limited {
-            // The call has no permit any more, and the wait does not count as this node's latency.
-            Box::pin(self.calls.rates.hold_refusal(self.call.deadline)).await;
+            // The permit is already released, and the delay does not count as this node's latency.
+            Box::pin(self.calls.rates.delay_refusal(self.call.deadline)).await;
         }
         answer
     }

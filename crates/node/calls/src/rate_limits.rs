@@ -1,14 +1,14 @@
-//! Limits the requests per second of realms and callers, so that one cannot crowd out the others.
+//! Rate limits for realms and callers, so that one cannot starve the others.
 //!
-//! Each node counts the calls that it receives, with the generic cell rate algorithm. The node
-//! keeps one point in time for each share, and each request moves it forward: by 10 ms, if the
-//! share allows 100 requests per second. The node refuses calls while that time is a second or more
+//! Each node limits the calls that it receives, with the generic cell rate algorithm (GCRA). It
+//! keeps a theoretical arrival time for each limit, and each request advances it: by 10 ms, if the
+//! limit is 100 requests per second. The node refuses calls while that time is a second or more
 //! ahead. So a batch is never refused for its size, but a large one delays the next calls.
 //!
 //! A refusal costs almost as much as a read, so refusing alone does not stop a flood. The node
-//! therefore sends only a few refusals at once, and holds the others back. A caller has a limited
-//! number of threads or streams, and each of them then sends its next call later. Refusals of bad
-//! tokens wait in the same way.
+//! therefore sends only a few refusals immediately, and delays the others. A caller has a limited
+//! number of threads or streams, so each of them then sends its next call later. Refusals of
+//! invalid tokens are delayed in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,101 +27,103 @@ use tokio::time::Instant;
 
 use crate::call::Call;
 
-/// How far ahead a share may be used.
+/// The burst size, as time at the full rate.
 const BURST: Duration = Duration::from_secs(1);
-/// The refusals per second that a node sends at once. Callers that wait as told rarely get more.
+/// How many refusals per second are sent without delay. Callers that obey the retry hint rarely get
+/// more.
 const PROMPT_REFUSALS: u32 = 200;
-/// The longest time for which a refusal is held back.
-const HOLD_MAX: Duration = Duration::from_secs(1);
-/// Maximum number of refusals that are held back. Each takes a few KiB.
-const HELD_MAX: usize = 4_096;
+/// The longest delay of a refusal.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+/// The most refusals that may be delayed at a time. Each takes a few KiB.
+const DELAYED_MAX: usize = 4_096;
 
-/// A realm and a caller. `None`: the whole realm.
-type Share = (RealmNumber, Option<String>);
+/// What a rate limit applies to: a realm and a caller, or the whole realm for `None`.
+type LimitKey = (RealmNumber, Option<String>);
 
-/// The shares that a call uses, with their requests per second.
-pub struct Limits(Vec<(Share, u32)>);
+/// The rate limits that apply to a call, in requests per second.
+pub struct RateLimits(Vec<(LimitKey, u32)>);
 
-/// The shares that were used lately.
-pub struct Rates {
-    paid: Mutex<Paid>,
-    held: Semaphore,
+/// The state of all recently used rate limits.
+pub struct RateLimiter {
+    arrivals: Mutex<ArrivalTimes>,
+    delayed: Semaphore,
 }
 
-impl Default for Rates {
+impl Default for RateLimiter {
     fn default() -> Self {
-        Rates {
-            paid: Mutex::default(),
-            held: Semaphore::new(HELD_MAX),
+        RateLimiter {
+            arrivals: Mutex::default(),
+            delayed: Semaphore::new(DELAYED_MAX),
         }
     }
 }
 
 #[derive(Default)]
-struct Paid {
-    until: BTreeMap<Share, Instant>,
-    /// The number of entries at which those of the past are dropped. Callers without a certificate
-    /// choose their names, so there may be any number of them.
-    tidy_at: usize,
-    /// Like an entry of `until`, for the refusals that were sent at once.
+struct ArrivalTimes {
+    until: BTreeMap<LimitKey, Instant>,
+    /// The size of `until` at which expired entries are pruned. Unauthenticated callers choose
+    /// their names, so there may be any number of them.
+    prune_at: usize,
+    /// The theoretical arrival time for refusals that are sent without delay.
     refusals_until: Option<Instant>,
 }
 
-impl Rates {
+impl RateLimiter {
     /// The limits for the realm and the caller of a call.
-    pub fn limits(&self, shard: &Shard, call: &Call) -> Limits {
-        Limits(
+    pub fn limits(&self, shard: &Shard, call: &Call) -> RateLimits {
+        RateLimits(
             realm_of(shard, call).map_or_else(Vec::new, |realm| limits(&realm.value, call.caller.as_str())),
         )
     }
 
     /// Counts a call that stands for `weight` requests, or refuses it.
-    pub fn admit(&self, limits: &Limits, weight: usize) -> Result<(), Problem> {
+    pub fn admit(&self, limits: &RateLimits, weight: usize) -> Result<(), Problem> {
         if limits.0.is_empty() {
             return Ok(());
         }
         self.take(&limits.0, weight, Instant::now())
     }
 
-    /// Counts a part of a stream, which cannot be refused. Returns when the next part may follow,
-    /// unless that is now.
+    /// Charges a message of a stream, which cannot be refused. Returns when the next message may
+    /// follow, or `None` if it may follow now.
     pub fn charge(&self, shard: &Shard, call: &Call, weight: usize) -> Option<Instant> {
         let limits = limits(&realm_of(shard, call)?.value, call.caller.as_str());
         let now = Instant::now();
-        // Without the burst, so that a stream leaves room for the other calls of its share.
-        Some(self.paid.lock().pay(limits, weight, now)).filter(|until| *until > now)
+        // A stream gets no burst, so that it leaves room for other calls under the same limit.
+        Some(self.arrivals.lock().charge(limits, weight, now)).filter(|until| *until > now)
     }
 
-    /// Waits until a refusal may be sent.
-    pub async fn hold_refusal(&self, deadline: Deadline) {
-        if self.paid.lock().may_refuse_at_once(Instant::now()) {
+    /// Delays a refusal if too many were sent recently.
+    pub async fn delay_refusal(&self, deadline: Deadline) {
+        if self.arrivals.lock().may_refuse_at_once(Instant::now()) {
             return;
         }
-        if let Ok(_place) = self.held.try_acquire() {
-            // The time is random, so that the next calls do not arrive together.
-            let longest = HOLD_MAX.min(deadline.left() / 2);
+        if let Ok(_place) = self.delayed.try_acquire() {
+            // Jitter keeps the next calls from arriving together.
+            let longest = DELAY_MAX.min(deadline.left() / 2);
             tokio::time::sleep(longest.mul_f64(rand::random())).await;
         }
     }
 
-    fn take(&self, limits: &[(Share, u32)], weight: usize, now: Instant) -> Result<(), Problem> {
-        let mut paid = self.paid.lock();
-        // A refused call costs nothing. Otherwise one caller could use up the share of its realm.
+    fn take(&self, limits: &[(LimitKey, u32)], weight: usize, now: Instant) -> Result<(), Problem> {
+        let mut arrivals = self.arrivals.lock();
+        // Check all limits before charging any. Otherwise one caller's refused calls could use up
+        // its realm's limit.
         for (key, limit) in limits {
-            let ahead = paid
+            let ahead = arrivals
                 .until
                 .get(key)
                 .map_or(Duration::ZERO, |until| until.saturating_duration_since(now));
             if ahead >= BURST {
-                return Err(used_up(key.1.is_some(), *limit, ahead - BURST));
+                return Err(limit_exceeded(key.1.is_some(), *limit, ahead - BURST));
             }
         }
-        paid.pay(limits.to_vec(), weight, now);
+        arrivals.charge(limits.to_vec(), weight, now);
         Ok(())
     }
 }
 
-impl Paid {
+impl ArrivalTimes {
     fn may_refuse_at_once(&mut self, now: Instant) -> bool {
         let until = self.refusals_until.map_or(now, |until| until.max(now));
         let may = until < now + BURST;
@@ -131,8 +133,8 @@ impl Paid {
         may
     }
 
-    /// Returns the instant up to which the most used of these shares is paid for.
-    fn pay(&mut self, limits: Vec<(Share, u32)>, weight: usize, now: Instant) -> Instant {
+    /// Charges `weight` requests to these limits, and returns the latest theoretical arrival time.
+    fn charge(&mut self, limits: Vec<(LimitKey, u32)>, weight: usize, now: Instant) -> Instant {
         let weight = u32::try_from(weight.clamp(1, holdfast_api::BATCH_ITEMS_MAX)).unwrap_or(1);
         let mut latest = now;
         for (key, limit) in limits {
@@ -140,21 +142,21 @@ impl Paid {
             *until = now.max(*until) + Duration::from_secs(1) * weight / limit;
             latest = latest.max(*until);
         }
-        if self.until.len() >= self.tidy_at {
+        if self.until.len() >= self.prune_at {
             self.until.retain(|_, until| *until > now);
-            self.tidy_at = 2 * self.until.len() + 64;
+            self.prune_at = 2 * self.until.len() + 64;
         }
         latest
     }
 }
 
-/// A realm that does not exist is reported by the call itself.
+/// The call's realm. `None` if it does not exist, which the handler reports.
 fn realm_of(shard: &Shard, call: &Call) -> Option<Arc<Versioned<Realm>>> {
     realms::by_name(shard, &shard.group.view(), call.realm.as_ref()?).ok()
 }
 
-/// The shares of a call that limit its rate, with their requests per second.
-fn limits(realm: &Realm, caller: &str) -> Vec<(Share, u32)> {
+/// The rate limits of a caller and of its realm, in requests per second.
+fn limits(realm: &Realm, caller: &str) -> Vec<(LimitKey, u32)> {
     let config = &realm.config;
     [(Some(caller), config.share_of(caller)), (None, config.share)]
         .into_iter()
@@ -168,9 +170,9 @@ fn limits(realm: &Realm, caller: &str) -> Vec<(Share, u32)> {
         .collect()
 }
 
-/// `wait`: the time until the next request fits.
-fn used_up(is_caller: bool, limit: u32, wait: Duration) -> Problem {
-    /// With a shorter hint, obedient clients would keep the node busy with refusals.
+/// The error for an exceeded rate limit. `wait` is the time until the next request is allowed.
+fn limit_exceeded(is_caller: bool, limit: u32, wait: Duration) -> Problem {
+    /// The minimum retry hint. With a shorter one, clients would keep the node busy with refusals.
     const WAIT_MIN: Duration = Duration::from_millis(100);
     reached!("shares.rate-used");
     metrics::counter!(SHARE_REFUSED_TOTAL, "limit" => "rate").increment(1);
@@ -203,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_flood_gets_its_share_and_leaves_the_rest_to_others() {
-        let (rates, realm, start) = (Rates::default(), realm(150, 100), Instant::now());
+        let (rates, realm, start) = (RateLimiter::default(), realm(150, 100), Instant::now());
         let (mut flood, mut calm) = (0, 0);
         for ms in 0..10_000 {
             let now = start + Duration::from_millis(ms);
@@ -216,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_batch_counts_in_full_and_the_hint_is_long_enough() {
-        let (rates, realm, now) = (Rates::default(), realm(0, 10), Instant::now());
+        let (rates, realm, now) = (RateLimiter::default(), realm(0, 10), Instant::now());
         rates.take(&limits(&realm, "shop"), 100, now).unwrap();
         let wait = rates
             .take(&limits(&realm, "shop"), 1, now)
@@ -233,12 +235,12 @@ mod tests {
 
     /// How many refusals `threads` get in ten seconds, if each calls once per millisecond.
     async fn refusals_of(threads: usize, budget: Duration) -> usize {
-        let (rates, end) = (Rates::default(), Instant::now() + Duration::from_secs(10));
+        let (rates, end) = (RateLimiter::default(), Instant::now() + Duration::from_secs(10));
         let thread = async || {
             let mut refusals = 0;
             while Instant::now() < end {
                 let deadline = Deadline::after(budget);
-                rates.hold_refusal(deadline).await;
+                rates.delay_refusal(deadline).await;
                 assert!(!deadline.passed());
                 refusals += 1;
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -259,7 +261,7 @@ mod tests {
 
     #[test]
     fn callers_of_the_past_take_no_memory() {
-        let (rates, realm, start) = (Rates::default(), realm(0, 10), Instant::now());
+        let (rates, realm, start) = (RateLimiter::default(), realm(0, 10), Instant::now());
         for second in 0..10_000 {
             rates
                 .take(
@@ -269,6 +271,6 @@ mod tests {
                 )
                 .unwrap();
         }
-        assert!(rates.paid.lock().until.len() < 100);
+        assert!(rates.arrivals.lock().until.len() < 100);
     }
 }

@@ -1,0 +1,205 @@
+//! Limits and audits which accounts are disclosed to a caller.
+//!
+//! Reading all accounts is an export, whichever method does it. So the rules here look at the
+//! accounts in a response, not at the method:
+//!
+//! - A caller that may not export has a daily *allowance* of distinct accounts (`allowance`). For
+//!   applications, only the results of lists and searches count, because an application may have to
+//!   read each of its users by name. For the support role, every account counts, also in the
+//!   response to a write.
+//! - Lists, searches and batches leave an audit record with the number of accounts. For the roles
+//!   in `audit.reads_by`, each account gets a record of its own.
+//!
+//! Each request has an entry in `responses`, which extracts the accounts from its response. A
+//! method without one does not compile. Streams are not covered: only callers that may export get
+//! accounts from them, and they have their own audit records.
+
+mod allowance;
+mod responses;
+
+use std::time::Duration;
+
+use holdfast_api::methods::Method;
+use holdfast_node_base::failure::Failure;
+use holdfast_node_config::Config;
+use holdfast_node_shard::rules;
+use holdfast_types::Role::{self, Application, Login, Operator, Pipeline, Reader};
+use holdfast_types::{OTHER_CALLERS, is_verified_name};
+use holdfast_wire::status::{Problem, Reason};
+use tokio::time::Instant;
+
+pub use self::allowance::Allowances;
+use self::allowance::Reserved;
+pub use self::responses::Discloses;
+use crate::Calls;
+use crate::audit;
+use crate::call::Call;
+
+/// The roles that may list accounts. The support role may only find them one by one.
+const MAY_LIST: &[Role] = &[Reader, Pipeline, Application, Login];
+
+/// How a request selects its accounts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Selection {
+    /// The response discloses no account.
+    Nothing,
+    /// The request names its accounts.
+    Named,
+    /// The request names many accounts, only to read them.
+    Batch,
+    /// The request searches for the accounts that match a condition.
+    Found,
+    /// The request lists all accounts.
+    All,
+}
+
+/// How the accounts in the response of one call are limited and audited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DisclosurePolicy {
+    /// Whether each account gets an audit record. Otherwise the call gets one, with a count.
+    by_name: bool,
+    /// The caller's allowance and the name of its setting, if these accounts count against it.
+    limit: Option<(usize, &'static str)>,
+}
+
+impl DisclosurePolicy {
+    /// The policy for a call. `None`: the call is neither limited nor audited. Fails if the request
+    /// lists all accounts and the caller may not.
+    pub fn of(calls: &Calls, call: &Call, selection: Selection) -> Result<Option<Self>, Failure> {
+        if selection == Selection::Nothing {
+            return Ok(None);
+        }
+        if selection == Selection::All {
+            rules::require(&calls.shard, &call.caller, call.realm.as_ref(), MAY_LIST)?;
+        }
+        let rules = rules::enforced(&calls.shard)?.filter(|rules| !rules.value.roles.is_empty());
+        let roles = rules.map(|rules| rules.value.roles_of(call.caller.as_str(), call.realm.as_ref()));
+        Ok(Self::for_roles(&calls.node.config, roles.as_deref(), selection))
+    }
+
+    /// The policy for a caller with these roles. `roles` is `None` if no roles are enforced.
+    fn for_roles(config: &Config, roles: Option<&[Role]>, selection: Selection) -> Option<Self> {
+        let finds = matches!(selection, Selection::Found | Selection::All);
+        let Some(roles) = roles else {
+            return finds.then_some(DisclosurePolicy {
+                by_name: false,
+                limit: None,
+            });
+        };
+        let has = |any: &[Role]| any.iter().any(|role| roles.contains(role));
+        let access = &config.access;
+        let limit = if has(&[Pipeline, Operator]) {
+            None
+        } else if has(MAY_LIST) {
+            finds.then_some((access.listed_accounts_per_day_max, "listed_accounts_per_day_max"))
+        } else {
+            Some((
+                access.support_accounts_per_day_max,
+                "support_accounts_per_day_max",
+            ))
+        };
+        let limit = limit.filter(|(accounts, _)| *accounts > 0);
+        let mut audited = config.audit.reads_by.iter();
+        let by_name = audited.any(|name| roles.iter().any(|role| role.name() == name));
+        (by_name || limit.is_some() || selection != Selection::Named)
+            .then_some(DisclosurePolicy { by_name, limit })
+    }
+
+    /// Counts and audits the accounts of a read. Fails if they exceed the caller's allowance.
+    pub fn read(self, calls: &Calls, call: &Call, method: &Method, accounts: &[&str]) -> Result<(), Failure> {
+        if let Some(limit) = self.limit {
+            let taken =
+                calls
+                    .audit
+                    .allowances
+                    .take(allowance_holder(call), accounts, limit.0, Instant::now());
+            taken.map_err(|left| allowance_exceeded(call, limit, left))?;
+        }
+        audit::accounts_disclosed(calls, call, method, accounts, self.by_name);
+        Ok(())
+    }
+
+    /// Reserves allowance for a write, or refuses the write. A later refusal would be too late,
+    /// because the caller must learn what it has changed.
+    pub fn before_change(self, calls: &Calls, call: &Call) -> Result<Option<Reserved>, Failure> {
+        let Some(limit) = self.limit else { return Ok(None) };
+        let left = calls
+            .audit
+            .allowances
+            .reserve(allowance_holder(call), limit.0, Instant::now());
+        left.map(Some)
+            .map_err(|left| allowance_exceeded(call, limit, left).into())
+    }
+
+    /// Counts and audits the accounts in the response to a write.
+    pub fn changed(self, calls: &Calls, call: &Call, method: &Method, accounts: &[&str]) {
+        if self.limit.is_some() {
+            calls
+                .audit
+                .allowances
+                .add(allowance_holder(call), accounts, Instant::now());
+        }
+        audit::accounts_disclosed(calls, call, method, accounts, self.by_name);
+    }
+}
+
+/// The name whose allowance a call uses. Unauthenticated callers share one, because they can choose
+/// any name.
+fn allowance_holder(call: &Call) -> &str {
+    match call.caller.as_str() {
+        name if !is_verified_name(name) => OTHER_CALLERS,
+        name => name,
+    }
+}
+
+/// The error for a caller whose allowance is used up. It resets after `left`.
+fn allowance_exceeded(call: &Call, (limit, setting): (usize, &str), left: Duration) -> Problem {
+    let caller = call.caller.as_str();
+    let minutes = left.as_secs().div_ceil(60);
+    let message = format!(
+        "this needs the role pipeline, because {caller:?} would see more than {limit} accounts within a day, which is \
+         an export (access.{setting}); the count begins again in {} h {} min",
+        minutes / 60,
+        minutes % 60
+    );
+    Problem::new(Reason::RoleMissing, message)
+        .fact("caller", caller)
+        .fact("missing_role", Pipeline.name())
+        .fact("sufficient_roles", "pipeline,operator")
+        .fact("limit", limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Role::Support;
+
+    use super::*;
+
+    #[test]
+    fn the_roles_and_the_reach_decide() {
+        let config = Config::default();
+        let decided = |roles: Option<&[Role]>, selection| {
+            let policy = DisclosurePolicy::for_roles(&config, roles, selection)?;
+            Some((policy.by_name, policy.limit.map(|(limit, _)| limit)))
+        };
+        let counted = Some((false, None));
+        assert_eq!(decided(None, Selection::Batch), None);
+        assert_eq!(decided(None, Selection::All), counted);
+        for role in [Reader, Application, Login] {
+            assert_eq!(decided(Some(&[role]), Selection::Named), None);
+            assert_eq!(decided(Some(&[role]), Selection::Batch), counted);
+            assert_eq!(
+                decided(Some(&[role]), Selection::Found),
+                Some((false, Some(100_000)))
+            );
+            assert_eq!(decided(Some(&[role, Pipeline]), Selection::All), counted);
+        }
+        for selection in [Selection::Named, Selection::Batch, Selection::Found] {
+            assert_eq!(decided(Some(&[Support]), selection), Some((true, Some(10_000))));
+        }
+        assert_eq!(
+            decided(Some(&[Support, Operator]), Selection::Named),
+            Some((true, None))
+        );
+    }
+}

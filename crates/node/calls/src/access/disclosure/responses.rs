@@ -1,0 +1,253 @@
+//! Extracts the disclosed accounts from each type of response.
+
+use holdfast_node_shard::holds::HoldRedactor;
+use holdfast_wire::convert::items::{account_of, lists_all_accounts};
+use holdfast_wire::v1;
+use holdfast_wire::v1::search_accounts_request::Query;
+
+use super::Selection;
+use crate::forwardable::Forwardable;
+
+/// A request whose response may disclose accounts.
+pub trait Discloses: Forwardable {
+    /// How the request selects its accounts.
+    fn selection(&self) -> Selection;
+
+    /// The names of the accounts of which the response discloses any data.
+    fn disclosed_accounts<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str>;
+
+    /// Redacts the details of legal holds that the caller may not see.
+    fn redact(response: &mut Self::Response, redactor: HoldRedactor<'_>);
+}
+
+macro_rules! discloses {
+    ($selection:expr, $disclosed_accounts:expr; $($request:ident,)+) => {
+        discloses! { $selection, $disclosed_accounts, |_, _| (); $($request,)+ }
+    };
+    ($selection:expr, $disclosed_accounts:expr, $redact:expr; $($request:ident,)+) => {
+        $(
+            impl Discloses for v1::$request {
+                fn selection(&self) -> Selection {
+                    let selection: fn(&Self) -> Selection = $selection;
+                    selection(self)
+                }
+
+                fn disclosed_accounts<'a>(&'a self, response: &'a Self::Response) -> Vec<&'a str> {
+                    let disclosed_accounts: fn(&'a Self, &'a Self::Response) -> Vec<&'a str> = $disclosed_accounts;
+                    disclosed_accounts(self, response)
+                }
+
+                fn redact(response: &mut Self::Response, redactor: HoldRedactor<'_>) {
+                    let redact: fn(&mut Self::Response, HoldRedactor<'_>) = $redact;
+                    redact(response, redactor);
+                }
+            }
+        )+
+    };
+}
+
+fn names<'a>(accounts: impl IntoIterator<Item = &'a v1::Account>) -> Vec<&'a str> {
+    accounts
+        .into_iter()
+        .map(|account| account.name.as_str())
+        .collect()
+}
+
+/// The accounts that own these items, without consecutive duplicates.
+fn owners(items: &[v1::Item]) -> Vec<&str> {
+    let mut accounts: Vec<&str> = items.iter().map(|item| account_of(&item.name)).collect();
+    accounts.dedup();
+    accounts
+}
+
+/// The accounts of a transaction.
+fn accounts_of_transaction(request: &v1::TransactRequest) -> Vec<&str> {
+    let names = request.parts.iter().map(|part| &part.name).chain([&request.name]);
+    names
+        .map(String::as_str)
+        .filter(|name| !name.is_empty())
+        .collect()
+}
+
+/// A search without a condition is a list.
+fn selection_of_search(search: &v1::SearchAccountsRequest) -> Selection {
+    match &search.query {
+        None => Selection::All,
+        Some(Query::Time(range)) if range.start_time.is_none() && range.end_time.is_none() => Selection::All,
+        Some(_) => Selection::Found,
+    }
+}
+
+discloses! {
+    |_| Selection::All, |_, response| names(&response.accounts),
+    |response, redactor| redactor.redact(&mut response.accounts);
+    ListAccountsRequest,
+}
+
+discloses! {
+    selection_of_search, |_, response| names(&response.accounts),
+    |response, redactor| redactor.redact(&mut response.accounts);
+    SearchAccountsRequest,
+}
+
+discloses! {
+    |_| Selection::Batch, |_, response| names(&response.accounts),
+    |response, redactor| redactor.redact(&mut response.accounts);
+    BatchGetAccountsRequest,
+}
+
+discloses! {
+    |_| Selection::Batch, |_, response| names(response.results.iter().flat_map(|result| &result.account)),
+    |response, redactor| redactor.redact(response.results.iter_mut().flat_map(|result| &mut result.account));
+    BatchLookupAccountsRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |_, response| names(response.results.iter().flat_map(|result| &result.account)),
+    |response, redactor| redactor.redact(response.results.iter_mut().flat_map(|result| &mut result.account));
+    BatchChangeAccountsRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |_, response| names(&response.account),
+    |response, redactor| redactor.redact(&mut response.account);
+    CreateAccountRequest,
+    GetAccountRequest,
+    GetHeldAccountRequest,
+    LookupAccountRequest,
+    UpdateAccountRequest,
+    ChangeIdentifiersRequest,
+    DeleteAccountRequest,
+    UndeleteAccountRequest,
+    RedeemVerificationCodeRequest,
+    AddRestrictionRequest,
+    RemoveRestrictionRequest,
+    PlaceLegalHoldRequest,
+    LiftLegalHoldRequest,
+    PurgeAccountRequest,
+    MergeAccountsRequest,
+    UndoMergeRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |request, _| vec![request.name.as_str()],
+    |response, redactor| response.changes.iter_mut().for_each(|change| redactor.redact_change(change));
+    ListAccountChangesRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |request, _| vec![request.name.as_str()];
+    ListCredentialsRequest,
+    ListConsentsRequest,
+}
+
+discloses! {
+    |_| Selection::Batch, |_, response| response.keys.iter().map(|key| key.name.as_str()).collect();
+    BatchGetPurposeKeysRequest,
+}
+
+discloses! {
+    |_| Selection::All, |_, response| response.effects.iter().map(|effect| effect.name.as_str()).collect();
+    ListRetentionEffectsRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |_, response| Some(response.name.as_str()).into_iter().filter(|name| !name.is_empty()).collect();
+    CheckIdentifierRequest,
+}
+
+discloses! {
+    |list| if lists_all_accounts(&list.parent) { Selection::All } else { Selection::Named }, |_, response| owners(&response.items);
+    ListItemsRequest,
+}
+
+discloses! {
+    |_| Selection::Batch, |_, response| owners(&response.items);
+    BatchGetItemsRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |request, response| vec![if response.account.is_empty() { account_of(&request.name) } else { &response.account }];
+    IncrementItemRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |_, response| owners(response.item.as_slice());
+    GetItemRequest,
+    TakeItemRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |_, response| owners(response.item.as_slice()),
+    |response, redactor| redactor.redact(&mut response.account);
+    LookupItemRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |request, _| accounts_of_transaction(request),
+    |response, redactor| redactor.redact(&mut response.account);
+    TransactRequest,
+}
+
+discloses! {
+    |_| Selection::Named, |request, response| {
+        // The name of a transaction that has failed may be any text.
+        let done = request.transactions.iter().zip(&response.results).filter(|(_, result)| result.error.is_none());
+        done.flat_map(|(one, _)| accounts_of_transaction(one)).collect()
+    },
+    |response, redactor| {
+        let done = response.results.iter_mut().flat_map(|result| &mut result.response);
+        redactor.redact(done.flat_map(|one| &mut one.account));
+    };
+    BatchTransactRequest,
+}
+
+discloses! {
+    |_| Selection::Nothing, |_, _| Vec::new();
+    AddCredentialRequest,
+    ReplaceCredentialRequest,
+    RevokeCredentialRequest,
+    RecordLoginRequest,
+    CompleteLoginRequest,
+    ReleaseIdentifierRequest,
+    CreateVerificationCodeRequest,
+    GetRealmRequest,
+    UpdateRealmRequest,
+    ListRealmsRequest,
+    CreateRealmRequest,
+    DeleteRealmRequest,
+    UndeleteRealmRequest,
+    EndRealmSessionsRequest,
+    EndSessionsRequest,
+    SetMirrorRequest,
+    PutItemRequest,
+    UpdateItemRequest,
+    SlideSessionRequest,
+    RotateSessionRequest,
+    EndSessionRequest,
+    GetCollectionRequest,
+    DeleteItemRequest,
+    DeleteCollectionRequest,
+    RecordBackupRequest,
+    AddLearnerRequest,
+    PromoteMemberRequest,
+    RemoveMemberRequest,
+    ReplaceMemberRequest,
+    SetMemberAddressesRequest,
+    TransferLeadershipRequest,
+    FinalizeUpgradeRequest,
+    ConfirmTimeRequest,
+    GetAccessRequest,
+    UpdateAccessRequest,
+    RevokeCertificateRequest,
+    StopCallerRequest,
+    ListAuditRecordsRequest,
+    RecordConsentRequest,
+    GetErasureReceiptRequest,
+    AcknowledgeChangesRequest,
+    ForgetRequest,
+    RotateKeysRequest,
+    GiveUpSecretsRequest,
+    ListConsumersRequest,
+    DeleteConsumerRequest,
+}
