@@ -30,39 +30,39 @@ use holdfast_node_write::{feature_level, sequencer};
 use tokio::task::JoinHandle;
 
 /// Pause between two sweeps for due purges and restrictions.
-const SWEEP: Duration = Duration::from_secs(5);
+const DUE_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between two trims of history.
-const TRIM: Duration = Duration::from_secs(30);
+const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause between rounds of the tasks that requests wait for.
-const SOON: Duration = Duration::from_millis(100);
+const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One round of a background task.
 type Round = for<'a> fn(&'a Observer, &'a Duty) -> BoxFuture<'a, Result<(), Failure>>;
 /// A background task: its name in status and metrics, the nodes that run it, the pause after a
 /// round, the lane of its steps, and the round.
-type Row = (&'static str, RunsOn, Duration, fn() -> Lane, Round);
+type DutySpec = (&'static str, RunsOn, Duration, fn() -> Lane, Round);
 
 #[rustfmt::skip]
-const DUTIES: &[Row] = &[
-    ("default_realm", Leader, SOON, Lane::deferrable,
+const DUTIES: &[DutySpec] = &[
+    ("default_realm", Leader, SHORT_INTERVAL, Lane::deferrable,
         |_, duty| founding::create_default_realm(&duty.writer).boxed()),
-    ("log_clock", Leader, SOON, Lane::deferrable,
+    ("log_clock", Leader, SHORT_INTERVAL, Lane::deferrable,
         |_, duty| log_clock::keep(&duty.writer).boxed()),
-    ("due_changes", UnfencedLeader, SWEEP, Lane::with_deadline,
+    ("due_changes", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
         |parts, duty| due::make_due(&parts.calls, duty).boxed()),
-    ("session_expiry", UnfencedLeader, SWEEP, Lane::with_deadline,
+    ("session_expiry", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
         |parts, duty| due::expire_sessions(&parts.calls, duty).boxed()),
-    ("realm_purges", UnfencedLeader, SWEEP, Lane::with_deadline,
+    ("realm_purges", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
         |_, duty| realms::purge_due(duty).boxed()),
-    ("retention", UnfencedLeader, SWEEP, Lane::with_deadline,
+    ("retention", UnfencedLeader, DUE_INTERVAL, Lane::with_deadline,
         |_, duty| privacy::retaining::lead(duty).boxed()),
     ("search_indexes", Leader, TICK, Lane::deferrable,
         |_, duty| indexing::sweep(duty).boxed()),
-    ("request_expiry", Leader, expiry::EXPIRE, Lane::with_deadline,
+    ("request_expiry", Leader, expiry::EXPIRE_INTERVAL, Lane::with_deadline,
         |_, duty| expiry::expire(duty).boxed()),
-    ("change_log_trim", Leader, TRIM, Lane::with_deadline,
+    ("change_log_trim", Leader, TRIM_INTERVAL, Lane::with_deadline,
         |_, duty| retention::trim(duty).boxed()),
-    ("audit_log_trim", Leader, TRIM, Lane::with_deadline,
+    ("audit_log_trim", Leader, TRIM_INTERVAL, Lane::with_deadline,
         |_, duty| retention::trim_audit_log(duty).boxed()),
     ("roster", Leader, TICK, Lane::deferrable,
         |parts, _| roster::keep(&parts.members).boxed()),
@@ -72,9 +72,9 @@ const DUTIES: &[Row] = &[
         |parts, _| contacts::hand_over_if_unreachable(&parts.members).boxed()),
     ("rebuilt_nodes", Leader, TICK, Lane::deferrable,
         |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
-    ("upgrade", Leader, SWEEP, Lane::deferrable,
+    ("upgrade", Leader, DUE_INTERVAL, Lane::deferrable,
         |_, duty| feature_level::finalize_in_time(&duty.writer).boxed()),
-    ("upgrade_counts", Leader, SWEEP, Lane::deferrable,
+    ("upgrade_counts", Leader, DUE_INTERVAL, Lane::deferrable,
         |_, duty| upgrades::count_accounts(duty).boxed()),
     ("upgrade_passkeys", Leader, TICK, Lane::deferrable,
         |_, duty| upgrades::claim_passkeys(duty).boxed()),
@@ -88,7 +88,7 @@ const DUTIES: &[Row] = &[
         |parts, _| privacy::rounds::confirm(&parts.privacy).boxed()),
     ("pass", EveryNode, TICK, Lane::with_long_steps,
         |parts, duty| privacy::pass::round(&parts.privacy, duty).boxed()),
-    ("log_reach", EveryNode, SWEEP, Lane::deferrable,
+    ("log_reach", EveryNode, DUE_INTERVAL, Lane::deferrable,
         |parts, duty| logs::measure(parts, duty).boxed()),
     ("scrubbing", EveryNode, TICK, Lane::deferrable,
         |_, duty| scrubbing::round(duty).boxed()),

@@ -132,10 +132,10 @@ impl StageSpans {
 
 /// The time that a request has spent in each stage. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Timeline(Arc<Mutex<Times>>);
+pub struct Timeline(Arc<Mutex<StageTimes>>);
 
 #[derive(Debug)]
-struct Times {
+struct StageTimes {
     stage: Stage,
     since: Instant,
     /// The time in earlier stages, by discriminant.
@@ -161,7 +161,7 @@ impl Timeline {
     /// recorded only if `is_exported`.
     pub fn begun(stage: Stage, since: Instant, is_exported: bool) -> Self {
         let stage_spans = is_exported.then(|| StageSpans::begin(stage, since));
-        Timeline(Arc::new(Mutex::new(Times {
+        Timeline(Arc::new(Mutex::new(StageTimes {
             stage,
             since,
             spent: [Duration::ZERO; Stage::ALL.len()],
@@ -181,7 +181,7 @@ impl Timeline {
     /// Copies the timeline for a request that leaves its batch. The stage spans move to the copy.
     pub fn fork(&self) -> Self {
         let mut times = self.0.lock();
-        Timeline(Arc::new(Mutex::new(Times {
+        Timeline(Arc::new(Mutex::new(StageTimes {
             stage_spans: times.stage_spans.take(),
             staleness: None,
             ..*times

@@ -21,7 +21,7 @@ pub const STEP_MS_MAX: u64 = 60_000;
 /// After the wall clocks were set back, the steady time runs slower by one part in this many until
 /// they catch up. So a small step back extends a lifetime by at most that fraction. Forward steps
 /// may accumulate at the same rate.
-const SLEW: u64 = 100;
+const SLEW_DIVISOR: u64 = 100;
 
 /// One reading of the steady time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,10 @@ impl Anchor {
         let is_followed = |wall: &Millis| near.contains(wall) || log == Stamp(0) || follows_any_jump;
         let (time, apart_ms) = match wall {
             Some(wall) if is_followed(&wall) && wall <= Stamp::TIME_MAX => {
-                let slowest = self.stamp.millis().plus(self.elapsed_ms() * (SLEW - 1) / SLEW);
+                let slowest = self
+                    .stamp
+                    .millis()
+                    .plus(self.elapsed_ms() * (SLEW_DIVISOR - 1) / SLEW_DIVISOR);
                 (wall.max(slowest).max(log.millis()), 0)
             }
             Some(wall) => (steady, wall.0.cast_signed() - steady.0.cast_signed()),
@@ -127,12 +130,12 @@ impl SteadyTime {
         if wall.is_some() && reading.apart_ms == 0 {
             let step_ms = reading.time.0.saturating_sub(anchor.unadjusted(log).0);
             let stepped_ms = anchor.stepped_ms + if anchor.is_witnessed { step_ms } else { 0 };
-            anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW);
+            anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
             // Before the first entry, this node may not even know the cluster.
             (anchor.is_witnessed, anchor.apart_since) = (log != Stamp(0), None);
         } else if wall.is_some() {
             reached!("clock.leap-not-followed");
-            anchor.stepped_ms = anchor.stepped_ms.saturating_sub(elapsed_ms / SLEW);
+            anchor.stepped_ms = anchor.stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
             anchor.apart_since.get_or_insert((Instant::now(), log));
         }
         anchor.stamp = log.era().at(reading.time);

@@ -18,10 +18,10 @@ pub const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
 /// With this `tracestate`, the Rust client says that it only created the trace ID, and exports
 /// nothing. Its "sampled" flag then means nothing, and its span does not exist.
-const UNDECIDED: &str = "holdfast=undecided";
+const SAMPLING_UNDECIDED: &str = "holdfast=undecided";
 
 /// A `traceparent` of version 00: the version, the trace ID, the parent and the flags.
-const SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
+const TRACEPARENT_SHAPE: &str = "vv-tttttttttttttttttttttttttttttttt-pppppppppppppppp-ff";
 
 /// The flag "sampled": the trace is exported.
 const SAMPLED: u8 = 0b01;
@@ -62,7 +62,7 @@ impl TraceContext {
     /// Like [`Self::of_call`], from the values of `traceparent` and `tracestate`.
     pub fn of(parent: Option<&str>, state: Option<&str>, sampling_ratio: Option<f64>) -> Self {
         let given = parent.and_then(Self::parse);
-        let is_decided = sampling_ratio.is_some() && state != Some(UNDECIDED);
+        let is_decided = sampling_ratio.is_some() && state != Some(SAMPLING_UNDECIDED);
         match (given, sampling_ratio) {
             (Some((trace, parent)), _) if is_decided => trace.exported(Some(parent)),
             (given, Some(ratio)) => {
@@ -109,13 +109,13 @@ impl TraceContext {
     /// Parses version 00, or the part of a later version that version 00 defines. Also returns the
     /// caller's span ID.
     fn parse(text: &str) -> Option<(Self, u64)> {
-        let (known, rest) = text.split_at_checked(SHAPE.len())?;
+        let (known, rest) = text.split_at_checked(TRACEPARENT_SHAPE.len())?;
         // Branch-free, so that the compiler vectorizes it. This runs for every call.
         let fits = |(byte, shape): (&u8, &u8)| {
             let is_digit = (byte.wrapping_sub(b'0') < 10) | (byte.wrapping_sub(b'a') < 6);
             ((*shape == b'-') & (*byte == b'-')) | ((*shape != b'-') & is_digit)
         };
-        let pairs = known.as_bytes().iter().zip(SHAPE.as_bytes());
+        let pairs = known.as_bytes().iter().zip(TRACEPARENT_SHAPE.as_bytes());
         if !pairs.fold(true, |all, pair| all & fits(pair)) {
             return None;
         }
@@ -161,7 +161,7 @@ impl TraceContext {
     /// Formats a `traceparent` by hand: this runs for every call, and `format!` is several times
     /// slower.
     fn header(&self, parent: u64, flags: u8) -> String {
-        let mut header = String::with_capacity(SHAPE.len());
+        let mut header = String::with_capacity(TRACEPARENT_SHAPE.len());
         header.extend(["00-", &self.trace_id]);
         for (number, digits) in [(parent, 16), (flags.into(), 2)] {
             header.push('-');
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn the_first_node_decides_for_other_callers() {
-        for (traceparent, tracestate) in [("", ""), (GIVEN, UNDECIDED)] {
+        for (traceparent, tracestate) in [("", ""), (GIVEN, SAMPLING_UNDECIDED)] {
             let call = call(traceparent, tracestate);
             let exported = TraceContext::of_call(&call, Some(1.0));
             assert_eq!(exported.span.unwrap().parent, None, "the trace begins here");

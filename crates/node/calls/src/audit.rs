@@ -50,14 +50,14 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest time that a response waits for its audit record to be stored.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The most batches that may wait to be stored.
-const WAITING_MAX: usize = 64;
+const PENDING_BATCHES_MAX: usize = 64;
 /// Maximum length of a request in a record, bytes.
 const REQUEST_BYTES_MAX: usize = 2_000;
 /// Maximum length of an actor or a reason, bytes. A longer one is refused, but the refused call is
 /// recorded.
 const REASON_BYTES_MAX: usize = 1_024;
 /// The target of the log lines.
-const TARGET: &str = "audit";
+const LOG_TARGET: &str = "audit";
 
 /// The records of this node that are not stored yet.
 #[derive(Default)]
@@ -129,15 +129,15 @@ impl PendingRecord {
         let described = method.map(|method| method.describe(request)).unwrap_or_default();
         let call = AuditedCall {
             error: error.map_or("", reason_name).to_owned(),
-            actor: shortened(described.actor, REASON_BYTES_MAX),
-            reason: shortened(described.reason, REASON_BYTES_MAX),
+            actor: truncated(described.actor, REASON_BYTES_MAX),
+            reason: truncated(described.reason, REASON_BYTES_MAX),
             ..audited_call(&self.call, self.method.name)
         };
         let about =
             (self.method.audit == methods::Audit::ActsOnAccounts).then(|| AboutAccount::decode(&request[..]));
         let account = about.and_then(Result::ok).map(|about| about.name);
         let entry = AuditEntry {
-            request: shortened(described.request, REQUEST_BYTES_MAX),
+            request: truncated(described.request, REQUEST_BYTES_MAX),
             account: account
                 .filter(|name| Check::new().account_name("name", name).is_some())
                 .unwrap_or_default(),
@@ -220,12 +220,22 @@ pub fn credentials_read(calls: &Calls, call: &Call, context: v1::RequestContext,
         reason: context.reason,
         ..audited_call(call, methods::GET_LOGIN_RECORD.name)
     };
-    record(calls, AuditKind::CredentialRead, call, [about(account)]);
+    record(
+        calls,
+        AuditKind::CredentialRead,
+        call,
+        [entry_for_account(account)],
+    );
 }
 
 /// Records an effect of a call on an account that the method's name does not imply.
 pub fn effect(calls: &Calls, kind: AuditKind, call: &Call, method: &str, account: &str) {
-    record(calls, kind, audited_call(call, method), [about(account)]);
+    record(
+        calls,
+        kind,
+        audited_call(call, method),
+        [entry_for_account(account)],
+    );
 }
 
 /// Records that the cluster has purged an account after its grace period.
@@ -248,7 +258,12 @@ pub(crate) fn accounts_disclosed(
 ) {
     let call = audited_call(call, method.name);
     if by_name {
-        record(calls, AuditKind::Read, call, accounts.iter().copied().map(about));
+        record(
+            calls,
+            AuditKind::Read,
+            call,
+            accounts.iter().copied().map(entry_for_account),
+        );
     } else if !accounts.is_empty() {
         let entry = AuditEntry {
             accounts_read: accounts.len() as u64,
@@ -258,7 +273,7 @@ pub(crate) fn accounts_disclosed(
     }
 }
 
-fn about(account: &str) -> AuditEntry {
+fn entry_for_account(account: &str) -> AuditEntry {
     AuditEntry {
         account: account.to_owned(),
         ..AuditEntry::default()
@@ -295,7 +310,7 @@ fn record(calls: &Calls, kind: AuditKind, call: AuditedCall, entries: impl IntoI
     }
 }
 
-fn shortened(text: String, bytes_max: usize) -> String {
+fn truncated(text: String, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text;
     }
@@ -394,7 +409,7 @@ impl PendingBatches {
                 self.steps.push_back((step, records));
             }
         }
-        while self.steps.len() > WAITING_MAX {
+        while self.steps.len() > PENDING_BATCHES_MAX {
             let dropped = self.steps.pop_front().map_or(0, |(_, records)| records as u64);
             if is_stored(&calls.shard) {
                 lost += dropped;
@@ -422,7 +437,7 @@ fn log(kind: AuditKind, groups: &[AuditGroup]) {
             macro_rules! log_line {
                 ($level:ident) => {
                     tracing::$level!(
-                        target: TARGET,
+                        target: LOG_TARGET,
                         kind = kind.name(),
                         time_ms = entry.time.0,
                         caller = call.caller,
@@ -453,7 +468,7 @@ mod tests {
 
     #[test]
     fn long_texts_are_shortened_at_a_character() {
-        assert_eq!(shortened("abc".into(), 3), "abc");
-        assert_eq!(shortened("aéé".into(), 4), "aé…");
+        assert_eq!(truncated("abc".into(), 3), "abc");
+        assert_eq!(truncated("aéé".into(), 4), "aé…");
     }
 }

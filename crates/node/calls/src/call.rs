@@ -18,7 +18,7 @@ use tonic::metadata::MetadataMap;
 use crate::{Calls, audit};
 
 /// The metadata key with which a caller without a certificate gives its name.
-const CALLER: &str = "holdfast-caller";
+const CALLER_HEADER: &str = "holdfast-caller";
 /// Maximum length of the name that a caller gives, bytes.
 const CALLER_BYTES_MAX: usize = 128;
 /// The name under which the cluster itself makes changes.
@@ -173,7 +173,7 @@ pub(crate) fn caller(identity: ClientIdentity, metadata: &MetadataMap) -> Result
         ClientIdentity::Nothing => UNVERIFIED,
         ClientIdentity::NotAsked => "",
     };
-    let Some(value) = metadata.get(CALLER) else {
+    let Some(value) = metadata.get(CALLER_HEADER) else {
         return Ok(Caller::new(ANONYMOUS));
     };
     match value.to_str() {
@@ -183,7 +183,10 @@ pub(crate) fn caller(identity: ClientIdentity, metadata: &MetadataMap) -> Result
         }
         _ => {
             let otherwise = format!("must be 1 to {CALLER_BYTES_MAX} bytes of printable ASCII");
-            Err(Problem::invalid(vec![FieldViolation::new(CALLER, otherwise)]))
+            Err(Problem::invalid(vec![FieldViolation::new(
+                CALLER_HEADER,
+                otherwise,
+            )]))
         }
     }
 }
@@ -201,7 +204,7 @@ mod tests {
         let certificate = ClientIdentity::Name("crm.example".into());
         assert_eq!(named(&ClientIdentity::NotAsked, &metadata).unwrap(), "anonymous");
         assert_eq!(named(&ClientIdentity::Nothing, &metadata).unwrap(), "anonymous");
-        metadata.insert(CALLER, "billing".parse().unwrap());
+        metadata.insert(CALLER_HEADER, "billing".parse().unwrap());
         assert_eq!(named(&ClientIdentity::NotAsked, &metadata).unwrap(), "billing");
         assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
         // A caller without a certificate cannot take the name in the certificate of another caller.
@@ -212,9 +215,9 @@ mod tests {
         let problem = named(&ClientIdentity::Nameless("has no name"), &metadata).unwrap_err();
         assert_eq!(problem.violations[0].field, "client certificate");
         for bad in [String::new(), "x".repeat(129)] {
-            metadata.insert(CALLER, bad.parse().unwrap());
+            metadata.insert(CALLER_HEADER, bad.parse().unwrap());
             let problem = named(&ClientIdentity::NotAsked, &metadata).unwrap_err();
-            assert_eq!(problem.violations[0].field, CALLER);
+            assert_eq!(problem.violations[0].field, CALLER_HEADER);
             assert_eq!(named(&certificate, &metadata).unwrap(), "crm.example");
         }
     }

@@ -26,7 +26,7 @@ const SAMPLES: usize = 3_600 / SECONDS;
 const BUCKETS: usize = 1 + 4 * OCTAVES;
 const OCTAVES: usize = 27;
 /// The binary logarithm of the first bucket's end, microseconds.
-const FIRST: u32 = 6;
+const FIRST_BUCKET_LOG2: u32 = 6;
 
 /// The call counters of all methods since the node started.
 #[derive(Debug)]
@@ -237,22 +237,22 @@ fn is_failure(code: Code) -> bool {
 /// The bucket that counts calls of this duration.
 fn bucket(took: Duration) -> usize {
     let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-    if micros < 1 << FIRST {
+    if micros < 1 << FIRST_BUCKET_LOG2 {
         return 0;
     }
     let octave = micros.ilog2();
     let quarter = (micros >> (octave - 2)) & 3;
-    let bucket = 1 + (octave - FIRST) as usize * 4 + quarter as usize;
+    let bucket = 1 + (octave - FIRST_BUCKET_LOG2) as usize * 4 + quarter as usize;
     bucket.min(BUCKETS - 1)
 }
 
 /// The upper bound of a bucket.
 fn end_of(bucket: usize) -> Duration {
     let Some(bucket) = bucket.checked_sub(1) else {
-        return Duration::from_micros(1 << FIRST);
+        return Duration::from_micros(1 << FIRST_BUCKET_LOG2);
     };
     let (octave, quarter) = (bucket / 4, bucket % 4);
-    Duration::from_micros((5 + quarter as u64) << (octave + FIRST as usize - 2))
+    Duration::from_micros((5 + quarter as u64) << (octave + FIRST_BUCKET_LOG2 as usize - 2))
 }
 
 #[cfg(test)]

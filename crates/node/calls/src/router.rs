@@ -37,9 +37,9 @@ use crate::{Calls, access};
 /// How long the router waits for a leader before it reports that there is none. Longer than two
 /// elections.
 const LEADER_WAIT: Duration = Duration::from_secs(8);
-/// The pause before the first retry. It doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(320);
+/// The pause before the first retry. It doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(320);
 /// The time that must be left before the deadline for another attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
@@ -88,7 +88,7 @@ struct RoutingRules {
 }
 
 /// A type-erased mutation.
-trait Routed: Send {
+trait ErasedMutation: Send {
     fn feature(&self) -> Option<Feature>;
     fn exchange(&mut self) -> &mut dyn ErasedRequest;
     /// Executes the mutation on this node, and stores the response.
@@ -100,9 +100,9 @@ trait Routed: Send {
     ) -> BoxFuture<'a, Result<(), Failure>>;
 }
 
-struct Typed<'m, Layer, M: Forwardable>(Exchange<'m, M>, PhantomData<fn(Layer)>);
+struct TypedMutation<'m, Layer, M: Forwardable>(Exchange<'m, M>, PhantomData<fn(Layer)>);
 
-impl<Layer, M: OnLeader<Layer>> Routed for Typed<'_, Layer, M> {
+impl<Layer, M: OnLeader<Layer>> ErasedMutation for TypedMutation<'_, Layer, M> {
     fn feature(&self) -> Option<Feature> {
         self.0.request.feature()
     }
@@ -136,7 +136,7 @@ pub async fn route<Layer, M: OnLeader<Layer>>(
         is_idempotent: M::IDEMPOTENT,
         continues: M::RESUMES_ON_NEXT_LEADER,
     };
-    let mut typed = Typed(Exchange::of(message), PhantomData);
+    let mut typed = TypedMutation(Exchange::of(message), PhantomData);
     retry_until_settled(calls, &mut typed, rules, call, permit).await?;
     Ok(typed
         .0
@@ -147,14 +147,14 @@ pub async fn route<Layer, M: OnLeader<Layer>>(
 /// Retries until an attempt succeeds, or another attempt would be unsafe or too late.
 async fn retry_until_settled(
     calls: &Calls,
-    mutation: &mut dyn Routed,
+    mutation: &mut dyn ErasedMutation,
     rules: RoutingRules,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(), Failure> {
     let mut give_up = call.deadline.at_most(LEADER_WAIT);
     let mut leadership = calls.shard.group.leadership();
-    let mut pause = PAUSE;
+    let mut pause = BACKOFF_MIN;
     let mut unknown = false;
     loop {
         let seen = *leadership.borrow_and_update();
@@ -215,7 +215,7 @@ async fn retry_until_settled(
         tokio::select! {
             biased;
             _ = leadership.changed() => {}
-            () = tokio::time::sleep(pause) => pause = (pause * 2).min(PAUSE_MAX),
+            () = tokio::time::sleep(pause) => pause = (pause * 2).min(BACKOFF_MAX),
         }
     }
 }
@@ -247,7 +247,7 @@ async fn leader_changed(shard: &Shard, leader: NodeId) {
 async fn forward(
     shard: &Shard,
     leader: NodeId,
-    mutation: &mut dyn Routed,
+    mutation: &mut dyn ErasedMutation,
     call: &Call,
 ) -> Result<(), Failure> {
     // An import may outlive its caller's certificate, whose validity period the leader does not
@@ -273,7 +273,7 @@ fn count_forwarded(failure: Option<&Failure>) {
     }
 }
 
-fn unreadable(error: &prost::DecodeError, leader: NodeId, call: &Call) -> Failure {
+fn undecodable_response(error: &prost::DecodeError, leader: NodeId, call: &Call) -> Failure {
     let trace_id = &call.trace.trace_id;
     tracing::error!(%error, leader, trace_id, "the leader's answer cannot be read");
     Problem::outcome_unknown().into()
@@ -315,7 +315,7 @@ pub fn send_to_leader<'a>(
             Ok(Err(status)) => Err(failure_from_leader(status)),
             Ok(Ok(reply)) => exchange
                 .answered(reply.into_inner().response)
-                .map_err(|error| unreadable(&error, leader, call)),
+                .map_err(|error| undecodable_response(&error, leader, call)),
         }
     }))
 }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tonic::Code;
 
 /// How many requests are kept.
-const KEPT: usize = 50;
+const LATEST_MAX: usize = 50;
 /// Maximum number of requests that are logged per second.
 const LINES_PER_SECOND: u64 = 10;
 
@@ -39,7 +39,7 @@ struct State {
 }
 
 /// A request that has ended.
-pub(crate) struct Ended<'a> {
+pub(crate) struct FinishedRequest<'a> {
     pub(crate) method: &'a str,
     pub(crate) trace_id: &'a str,
     pub(crate) code: Code,
@@ -61,7 +61,7 @@ impl SlowRequests {
     pub(crate) fn ended(
         &self,
         now: impl FnOnce() -> Millis,
-        request: &Ended<'_>,
+        request: &FinishedRequest<'_>,
         timeline: &Timeline,
     ) -> bool {
         if self.limit.is_none_or(|limit| request.duration < limit) || !is_expected_quick(request.method) {
@@ -70,7 +70,7 @@ impl SlowRequests {
         let spent = timeline.spent();
         let logged = {
             let mut state = self.state.lock();
-            state.latest.truncate(KEPT - 1);
+            state.latest.truncate(LATEST_MAX - 1);
             state.latest.push_front(message(now(), request, &spent));
             state.in_this_second += 1;
             state.in_this_second <= LINES_PER_SECOND
@@ -105,7 +105,7 @@ fn is_expected_quick(name: &str) -> bool {
     methods.any(|method| method.name == name && method.is_quick())
 }
 
-fn message(now: Millis, request: &Ended<'_>, spent: &[Duration]) -> v1::RequestTiming {
+fn message(now: Millis, request: &FinishedRequest<'_>, spent: &[Duration]) -> v1::RequestTiming {
     let stages = Stage::ALL.into_iter().zip(spent);
     v1::RequestTiming {
         end_time: Some(time::timestamp(now)),
@@ -125,7 +125,7 @@ fn message(now: Millis, request: &Ended<'_>, spent: &[Duration]) -> v1::RequestT
 }
 
 /// Logs a slow request with its time per stage, omitting stages of less than a millisecond.
-fn log(request: &Ended<'_>, spent: &[Duration]) {
+fn log(request: &FinishedRequest<'_>, spent: &[Duration]) {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let of = |stage: Stage| Some(millis(spent[stage as usize])).filter(|ms| *ms > 0);
     tracing::warn!(
@@ -151,8 +151,8 @@ fn log(request: &Ended<'_>, spent: &[Duration]) {
 mod tests {
     use super::*;
 
-    fn request(duration_ms: u64) -> Ended<'static> {
-        Ended {
+    fn request(duration_ms: u64) -> FinishedRequest<'static> {
+        FinishedRequest {
             method: "holdfast.v1.AccountService/GetAccount",
             trace_id: "4bf92f3577b34da6a3ce929d0e0e4736",
             code: Code::Ok,
@@ -166,7 +166,7 @@ mod tests {
         let slow = SlowRequests::new(100);
         let timeline = Timeline::begin();
         assert!(!slow.ended(|| Millis(1), &request(99), &timeline));
-        let stream = Ended {
+        let stream = FinishedRequest {
             method: "holdfast.v1.AccountService/ExportAccounts",
             ..request(60_000)
         };

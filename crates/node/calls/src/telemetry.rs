@@ -23,7 +23,7 @@ use tonic::{Code, Response, Status};
 use tracing::Instrument;
 
 use crate::Calls;
-use crate::slow_requests::Ended;
+use crate::slow_requests::FinishedRequest;
 
 /// How a request arrived at its handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum Arrival {
 
 /// Observes a request that another node has forwarded. It is reported on drop, whether it was
 /// answered or cancelled.
-pub struct Forwarded<'a> {
+pub struct ForwardObserver<'a> {
     calls: &'a Calls,
     method: &'a str,
     trace: &'a TraceContext,
@@ -49,11 +49,11 @@ pub struct Forwarded<'a> {
     pub code: Code,
 }
 
-impl<'a> Forwarded<'a> {
+impl<'a> ForwardObserver<'a> {
     /// Begins to observe a request that has just arrived.
     pub fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext) -> Self {
         let started = Instant::now();
-        Forwarded {
+        ForwardObserver {
             calls,
             method,
             trace,
@@ -64,9 +64,9 @@ impl<'a> Forwarded<'a> {
     }
 }
 
-impl Drop for Forwarded<'_> {
+impl Drop for ForwardObserver<'_> {
     fn drop(&mut self) {
-        let ended = Ended {
+        let ended = FinishedRequest {
             method: self.method,
             trace_id: &self.trace.trace_id,
             code: self.code,
@@ -78,7 +78,7 @@ impl Drop for Forwarded<'_> {
 }
 
 /// Logs a request if it was slow, and exports its spans if its trace is sampled.
-fn report(calls: &Calls, ended: &Ended<'_>, trace: &TraceContext, timeline: &Timeline) {
+fn report(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
     // A forwarded request is counted by the node that received it from the client.
     if calls
         .slow_requests
@@ -104,28 +104,28 @@ fn report(calls: &Calls, ended: &Ended<'_>, trace: &TraceContext, timeline: &Tim
 }
 
 /// The metrics of a method.
-struct Series {
+struct MethodMetrics {
     in_flight: metrics::Gauge,
     duration: metrics::Histogram,
     /// The counter of successful calls.
     ok: metrics::Counter,
 }
 
-impl Series {
+impl MethodMetrics {
     /// The cached metric handles of a method. A registry lookup costs as much as reading an
     /// account.
-    fn of(method: &Method) -> &'static Series {
-        static ALL: [OnceLock<Series>; methods::ALL.len()] = [const { OnceLock::new() }; _];
-        ALL[method.number].get_or_init(|| Series {
+    fn of(method: &Method) -> &'static MethodMetrics {
+        static ALL: [OnceLock<MethodMetrics>; methods::ALL.len()] = [const { OnceLock::new() }; _];
+        ALL[method.number].get_or_init(|| MethodMetrics {
             in_flight: metrics::gauge!(RPC_IN_FLIGHT, "method" => method.name),
             duration: metrics::histogram!(RPC_DURATION_SECONDS, "method" => method.name),
-            ok: requests(method, Code::Ok),
+            ok: request_counter(method, Code::Ok),
         })
     }
 }
 
 /// The counter of a method's calls that ended with this code.
-fn requests(method: &Method, code: Code) -> metrics::Counter {
+fn request_counter(method: &Method, code: Code) -> metrics::Counter {
     metrics::counter!(RPC_REQUESTS_TOTAL, "method" => method.name, "code" => code_name(code))
 }
 
@@ -135,7 +135,7 @@ fn requests(method: &Method, code: Code) -> metrics::Counter {
 pub struct CallObserver<'a> {
     calls: &'a Calls,
     method: &'static Method,
-    series: &'static Series,
+    series: &'static MethodMetrics,
     started: Instant,
     timeline: Timeline,
     /// The trace of each call, until it has ended.
@@ -154,7 +154,7 @@ impl<'a> CallObserver<'a> {
             Arrival::Confirmed(since) => (Stage::Confirm, since),
             Arrival::Alone | Arrival::Batched => (Stage::Prepare, Instant::now()),
         };
-        let series = Series::of(method);
+        let series = MethodMetrics::of(method);
         series.in_flight.increment(traces.len() as f64);
         let is_exported = traces.iter().any(|trace| trace.span.is_some());
         CallObserver {
@@ -210,7 +210,7 @@ impl<'a> CallObserver<'a> {
         self.series.in_flight.decrement(1);
         match code {
             Code::Ok => self.series.ok.increment(1),
-            code => requests(method, code).increment(1),
+            code => request_counter(method, code).increment(1),
         }
         self.series.duration.record(took.as_secs_f64());
         if method.is_quick() {
@@ -225,7 +225,7 @@ impl<'a> CallObserver<'a> {
         if method.permit == methods::Permit::Read && method.is_on_client_port() && has_read {
             self.calls.node.budget.read_took(method.number, took);
         }
-        let ended = Ended {
+        let ended = FinishedRequest {
             method: method.name,
             trace_id: &trace.trace_id,
             code,
@@ -270,7 +270,7 @@ fn log_failure(method: &Method, trace: &TraceContext, status: &Status) {
 }
 
 /// The response metadata with the leader's address. Clients can use it to save a hop.
-const LEADER: &str = "holdfast-leader";
+const LEADER_HEADER: &str = "holdfast-leader";
 /// The response metadata with the maximum age of a stale read, milliseconds.
 pub const STALENESS: &str = "holdfast-staleness-ms";
 
@@ -309,7 +309,7 @@ pub fn add_metadata<T>(
         false => calls.shard.leader_admin_address(),
     };
     if let Some(Ok(value)) = leader.map(MetadataValue::try_from) {
-        metadata.insert(LEADER, value);
+        metadata.insert(LEADER_HEADER, value);
     }
 }
 

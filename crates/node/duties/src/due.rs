@@ -34,7 +34,7 @@ use super::runner::{Duty, is_temporary};
 use super::{PROPOSAL_TIMEOUT, tidying};
 
 /// Number of due changes in one log entry.
-const TOGETHER: usize = 32;
+const CHANGES_PER_ENTRY: usize = 32;
 /// How many due changes a bulk thread reads at a time. Dispatching each one would cost more than
 /// reading its cached rows.
 const READ_TOGETHER: usize = 4;
@@ -45,7 +45,7 @@ const ENTRIES_MAX: usize = 64;
 /// How long unfinished cleanups continue before the deadlines are read again.
 const TIME_SLICE: Duration = Duration::from_secs(1);
 /// The pause before deferred changes are retried.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Executes all due changes. Each round covers all buckets, so new deadlines in the first buckets
 /// do not starve the last ones. A cleanup of many items alternates with the other changes.
@@ -81,7 +81,7 @@ async fn round(calls: &Calls, duty: &Duty, pace: &mut Pace) -> Result<bool, Fail
             Err(failure) => {
                 duty.note(Err(failure));
                 proposal::leading(shard)?;
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
                 unfinished = true;
             }
         }
@@ -119,7 +119,7 @@ async fn execute_due(
                 .begin(calls.writer.items_written())
                 .filter(|_| is_cleanup(first));
             let rows;
-            (rows, rest) = rest.split_at(urgent.unwrap_or(TOGETHER).min(rest.len()));
+            (rows, rest) = rest.split_at(urgent.unwrap_or(CHANGES_PER_ENTRY).min(rest.len()));
             // Realm-owned items share one deadline row, which may therefore need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished
@@ -147,7 +147,7 @@ async fn step(
     rows: &[DueRow],
     steps: usize,
 ) -> Result<Vec<DueRow>, Failure> {
-    let entries = entries(calls, duty, rows, steps).await?;
+    let entries = build_entries(calls, duty, rows, steps).await?;
     let cleanups = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
     let at_once = if budget::is_urgent() { ENTRIES_MAX } else { 1 };
@@ -159,7 +159,12 @@ async fn step(
 
 /// Builds the requests for these rows, grouped into log entries. Deletes the deadlines for which
 /// nothing is left to do.
-async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> Result<Vec<Entry>, Failure> {
+async fn build_entries(
+    calls: &Calls,
+    duty: &Duty,
+    rows: &[DueRow],
+    steps: usize,
+) -> Result<Vec<Entry>, Failure> {
     let turn = duty.turn().await;
     let read = rows.chunks(READ_TOGETHER).map(<[DueRow]>::to_vec).map(|rows| {
         duty.read(move |input| {
@@ -176,7 +181,8 @@ async fn entries(calls: &Calls, duty: &Duty, rows: &[DueRow], steps: usize) -> R
             orphans.writes.push(row.removal());
         }
         for request in requests {
-            let has_room = |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < TOGETHER;
+            let has_room =
+                |entry: &mut Entry| entry.items < ITEMS_MAX && entry.rows.len() < CHANGES_PER_ENTRY;
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
             entry.items += items_and_has_more(&request).0;
             entry.rows.push(row.clone());
@@ -204,7 +210,7 @@ async fn execute(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>
     let (mut unfinished, mut put_off) = (Vec::new(), Ok(()));
     for ((row, has_more), answer) in rows.into_iter().zip(has_more).zip(answers) {
         let goes_on = has_more && answer.is_ok();
-        put_off = put_off.and(note(calls, duty, &call, &row, answer));
+        put_off = put_off.and(record_result(calls, duty, &call, &row, answer));
         unfinished.extend(goes_on.then_some(row));
     }
     put_off?;
@@ -213,7 +219,13 @@ async fn execute(calls: &Calls, duty: &Duty, entry: Entry) -> Result<Vec<DueRow>
 }
 
 /// Counts and reports the result of a due change. Fails if the round cannot continue.
-fn note(calls: &Calls, duty: &Duty, call: &Call, row: &DueRow, answer: Answer) -> Result<(), Failure> {
+fn record_result(
+    calls: &Calls,
+    duty: &Duty,
+    call: &Call,
+    row: &DueRow,
+    answer: Answer,
+) -> Result<(), Failure> {
     let action = row.action.value;
     match answer {
         Ok(_) if action == DueAction::PurgeAccount => {

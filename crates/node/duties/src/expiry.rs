@@ -13,7 +13,7 @@ use super::runner::Duty;
 use super::{all_realms, propose};
 
 /// Pause between two steps of expiry. All buckets are visited once in `EXPIRE * EXPIRE_STEPS`.
-pub const EXPIRE: Duration = Duration::from_secs(4);
+pub const EXPIRE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Number of steps in which all buckets are visited.
 const EXPIRE_STEPS: u16 = 16;

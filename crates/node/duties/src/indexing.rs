@@ -16,9 +16,9 @@ use super::runner::{Duty, ScanStep};
 use super::{all_realms, ratio_before};
 
 /// Number of steps in progress, if the budget allows it.
-const STEPS: usize = 8;
+const CONCURRENT_STEPS: usize = 8;
 /// How many disk reads each step has in flight. Requests use the same reader threads.
-const READS: usize = 4;
+const READS_PER_STEP: usize = 4;
 
 /// Builds or drops the indexes of all realms that need it.
 pub async fn sweep(duty: &Duty) -> Result<(), Failure> {
@@ -41,7 +41,7 @@ async fn sweep_realm(duty: &Duty, number: RealmNumber) -> Result<(), Failure> {
             let is_first = move || done.load(Ordering::Relaxed) == place;
             index_accounts(duty, realm.clone(), portion.into(), is_first)
         });
-        let mut steps = steps.buffered(STEPS);
+        let mut steps = steps.buffered(CONCURRENT_STEPS);
         while steps.try_next().await?.is_some() {
             done.fetch_add(1, Ordering::Relaxed);
         }
@@ -69,7 +69,7 @@ async fn index_accounts(
         .read(move |input| sweep::lists_on_disk(&*input.view, number, &all))
         .await?;
     // Prefetched, so that the steps find these rows in memory.
-    for rows in on_disk.chunks(READS) {
+    for rows in on_disk.chunks(READS_PER_STEP) {
         let fetched = shard.group.view().fetch(rows).await;
         fetched.map_err(|error| shard.stop_on_unreadable_row(&error))?;
     }

@@ -20,7 +20,7 @@ use super::runner::Duty;
 /// The size of the rows that are read at once, bytes.
 const STEP_BYTES: u64 = 1 << 20;
 /// Rows have up to this many times the size of their compressed files.
-const COMPRESSION: u64 = 2;
+const COMPRESSION_RATIO: u64 = 2;
 /// The shortest pause between two steps. It limits the rate to 50 MiB per second.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
@@ -45,7 +45,7 @@ pub async fn round(duty: &Duty) -> Result<(), Failure> {
     let (mut position, mut families) = (first.clone(), 0);
     while (families, &position.key) < (Family::ALL.len(), &first.key) {
         let stored_bytes = shard.engine.usage().map_err(failed)?.disk_bytes;
-        duty.rest(pause(interval, stored_bytes * COMPRESSION)).await;
+        duty.rest(pause(interval, stored_bytes * COMPRESSION_RATIO)).await;
         let _turn = duty.turn().await;
         let checked = shard
             .engine
@@ -88,7 +88,7 @@ impl Position {
             Ok::<_, EngineError>(row.transpose()?.unwrap_or_default().0)
         };
         let (first, last) = (outermost(Direction::Forward)?, outermost(Direction::Backward)?);
-        let key = between(&first, &last, u32::from_be_bytes(share));
+        let key = key_between(&first, &last, u32::from_be_bytes(share));
         Ok(Position { family, key })
     }
 
@@ -110,7 +110,7 @@ impl Position {
 
 /// The key at this fraction of the way from `first` to `last`. The keys of a column family share a
 /// prefix, so a fully random key would sort before or after all of them.
-fn between(first: &[u8], last: &[u8], share: u32) -> Bytes {
+fn key_between(first: &[u8], last: &[u8], share: u32) -> Bytes {
     let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {
         let bytes = std::array::from_fn(|at| key.get(same + at).copied().unwrap_or(0));
@@ -141,9 +141,9 @@ mod tests {
     fn a_node_begins_anywhere_among_the_accounts() {
         let (first, last) = (b"\0\0\x00\x01ann", b"\0\0\xff\xffzoe");
         for (share, slot) in [(0, 0), (u32::MAX / 4, 0x40), (u32::MAX, 0xff)] {
-            assert_eq!(between(first, last, share)[..3], [0, 0, slot]);
+            assert_eq!(key_between(first, last, share)[..3], [0, 0, slot]);
         }
-        assert_eq!(between(b"", b"", 7)[..], [0; 4]);
+        assert_eq!(key_between(b"", b"", 7)[..], [0; 4]);
     }
 
     #[test]

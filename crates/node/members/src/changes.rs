@@ -34,8 +34,8 @@ macro_rules! membership_changes {
                     call: &Call,
                     _permit: Option<Arc<Permit>>,
                 ) -> Result<Self::Response, Failure> {
-                    confirmed(&calls.shard, call).await?;
-                    let planned: Planned = Box::pin($change(&calls.$part, call, $convert(self)?)).await?;
+                    require_leadership(&calls.shard, call).await?;
+                    let planned: DryRunResult = Box::pin($change(&calls.$part, call, $convert(self)?)).await?;
                     let membership = planned.unwrap_or_else(|| membership(&calls.shard.group.status()));
                     Ok(Self::Response { membership: Some(membership) })
                 }
@@ -57,7 +57,7 @@ membership_changes! {
 /// answer from a stale membership ("is already a member"). During joint consensus, there may be no
 /// quorum to ask. In that case, `holdfast-consensus` asks the remaining nodes before it ends the
 /// change.
-async fn confirmed(shard: &Shard, call: &Call) -> Result<(), Failure> {
+async fn require_leadership(shard: &Shard, call: &Call) -> Result<(), Failure> {
     if shard.leadership().is_me && !shard.group.status().membership_changing() {
         reads::read_barrier(shard, call.deadline).await?;
     }
@@ -69,10 +69,10 @@ async fn confirmed(shard: &Shard, call: &Call) -> Result<(), Failure> {
 }
 
 /// The resulting membership of a dry run. `None`: the change was executed.
-type Planned = Option<v1::Membership>;
+type DryRunResult = Option<v1::Membership>;
 
 /// The membership as it would be after `change`.
-fn planned(status: &GroupStatus, change: impl FnOnce(&mut Vec<v1::Member>)) -> Planned {
+fn dry_run_membership(status: &GroupStatus, change: impl FnOnce(&mut Vec<v1::Member>)) -> DryRunResult {
     let mut planned = membership(status);
     planned.membership_id.clear();
     change(&mut planned.members);
@@ -84,7 +84,7 @@ async fn add_learner(
     writer: &Writer,
     call: &Call,
     learner: (NodeId, v1::MemberAddresses, Terms),
-) -> Result<Planned, Failure> {
+) -> Result<DryRunResult, Failure> {
     add(writer, call, learner, None).await
 }
 
@@ -94,7 +94,7 @@ async fn add(
     call: &Call,
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
     replaced: Option<NodeId>,
-) -> Result<Planned, Failure> {
+) -> Result<DryRunResult, Failure> {
     let shard = &writer.shard;
     let status = shard.group.status();
     require_expected(&status, &terms)?;
@@ -122,11 +122,11 @@ async fn add(
             roster::require_not_removed(shard, node)?;
         }
     }
-    if replaced.is_some_and(|old| votes(&status, old)) {
+    if replaced.is_some_and(|old| is_voter(&status, old)) {
         may_vote(&location, node, "new_node_id")?;
     }
     if terms.validate_only {
-        return Ok(planned(&status, |members| {
+        return Ok(dry_run_membership(&status, |members| {
             if members.iter().all(|member| member.node_id != node) {
                 members.push(v1::Member {
                     node_id: node,
@@ -164,7 +164,7 @@ pub(crate) async fn add_rebuilt(
     (old, new): (NodeId, NodeId),
     why: &str,
 ) -> Result<(), Failure> {
-    confirmed(&writer.shard, call).await?;
+    require_leadership(&writer.shard, call).await?;
     let status = writer.shard.group.status();
     let Some(member) = status.members.iter().find(|member| member.id == old) else {
         return Ok(());
@@ -188,19 +188,23 @@ fn log_change(actor: &Actor, membership: &str, what: &str) {
     tracing::info!(membership, actor, reason, "{what}");
 }
 
-async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
+async fn promote(
+    shard: &Shard,
+    call: &Call,
+    (node, terms): (NodeId, Terms),
+) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
     require_expected(&status, &terms)?;
     member(&status, node)?;
-    if votes(&status, node) && !status.membership_changing() {
+    if is_voter(&status, node) && !status.membership_changing() {
         return Ok(None);
     }
-    if !votes(&status, node) {
+    if !is_voter(&status, node) {
         may_vote(&roster::location(shard, node)?, node, "node_id")?;
     }
     if terms.validate_only {
         require_quorum_after(shard, call, None, Some(node)).await?;
-        return Ok(planned(&status, |members| {
+        return Ok(dry_run_membership(&status, |members| {
             for member in members.iter_mut().filter(|member| member.node_id == node) {
                 member.set_role(v1::MemberRole::Voter);
             }
@@ -216,7 +220,11 @@ async fn promote(shard: &Shard, call: &Call, (node, terms): (NodeId, Terms)) -> 
     Ok(None)
 }
 
-async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) -> Result<Planned, Failure> {
+async fn remove(
+    writer: &Writer,
+    call: &Call,
+    (node, terms): (NodeId, Terms),
+) -> Result<DryRunResult, Failure> {
     let status = writer.shard.group.status();
     require_expected(&status, &terms)?;
     member(&status, node)?;
@@ -224,7 +232,7 @@ async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) ->
         require_quorum_after(&writer.shard, call, Some(node), None).await?;
     }
     if terms.validate_only {
-        return Ok(planned(&status, |members| {
+        return Ok(dry_run_membership(&status, |members| {
             members.retain(|member| member.node_id != node);
         }));
     }
@@ -246,7 +254,11 @@ async fn remove(writer: &Writer, call: &Call, (node, terms): (NodeId, Terms)) ->
     Ok(None)
 }
 
-async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) -> Result<Planned, Failure> {
+async fn replace(
+    writer: &Writer,
+    call: &Call,
+    replace: members::ReplaceMember,
+) -> Result<DryRunResult, Failure> {
     let members::ReplaceMember {
         old,
         new,
@@ -259,10 +271,10 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
     // Either this request is the retry of a completed one, or the old node was removed before the
     // replacement was complete. In the second case, only the new node's vote is missing.
     if known(new) && !known(old) && roster::is_retired(&writer.shard, old) {
-        if roster::location(&writer.shard, old)?.read_replica && !votes(&status, new) {
+        if roster::location(&writer.shard, old)?.read_replica && !is_voter(&status, new) {
             return Ok(None);
         }
-        if !votes(&status, new) {
+        if !is_voter(&status, new) {
             reached!("membership.replaced-after-removal");
         }
         return promote(&writer.shard, call, (new, terms)).await;
@@ -279,12 +291,12 @@ async fn replace(writer: &Writer, call: &Call, replace: members::ReplaceMember) 
         return Ok(None);
     }
     let location = roster::location(&writer.shard, new)?;
-    if votes(&status, old) {
+    if is_voter(&status, old) {
         may_vote(&location, new, "new_node_id")?;
     }
     require_quorum_after(&writer.shard, call, Some(old), Some(new)).await?;
     if terms.validate_only {
-        return Ok(planned(&status, |members| {
+        return Ok(dry_run_membership(&status, |members| {
             members.retain(|member| ![old, new].contains(&member.node_id));
             members.push(v1::Member {
                 node_id: new,
@@ -312,8 +324,8 @@ async fn swap(
     before: &GroupStatus,
     (old, new): (NodeId, NodeId),
     terms: Terms,
-) -> Result<Planned, Failure> {
-    if !votes(before, old) || votes(before, new) {
+) -> Result<DryRunResult, Failure> {
+    if !is_voter(before, old) || is_voter(before, new) {
         if !roster::location(&writer.shard, new)?.read_replica {
             promote(&writer.shard, call, (new, terms.clone())).await?;
         }
@@ -337,7 +349,7 @@ async fn set_addresses(
     shard: &Shard,
     call: &Call,
     (node, addresses, terms): (NodeId, v1::MemberAddresses, Terms),
-) -> Result<Planned, Failure> {
+) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
     require_expected(&status, &terms)?;
     member(&status, node)?;
@@ -358,7 +370,7 @@ async fn set_addresses(
         ));
     }
     if terms.validate_only {
-        return Ok(planned(&status, |members| {
+        return Ok(dry_run_membership(&status, |members| {
             for member in members.iter_mut().filter(|member| member.node_id == node) {
                 member.addresses = Some(to_message(&addresses));
             }
@@ -386,7 +398,7 @@ pub(super) fn may_vote(location: &Location, node: NodeId, field: &str) -> Result
     Err(Rejection::Invalid(vec![FieldViolation::new(field, why)]))
 }
 
-fn votes(status: &GroupStatus, node: NodeId) -> bool {
+fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
     status
         .members
         .iter()

@@ -64,7 +64,7 @@ pub async fn at_start(shard: &Shard) -> Result<(), StartError> {
     // A backup location may take long to answer, so only `until_joined` asks it.
     let result = match config.ledger_place() {
         Some(_) => founders::all_empty(shard).await.map(drop),
-        None => found(shard, Trigger::Configured).await,
+        None => bootstrap(shard, Trigger::Configured).await,
     };
     match result {
         Err(Obstacle::Fatal(error)) => Err(error),
@@ -125,7 +125,7 @@ pub async fn until_joined(members: Arc<Members>) {
     }
     while !joined(shard) {
         let result = match has_data(shard) {
-            false => found(shard, Trigger::Configured).await,
+            false => bootstrap(shard, Trigger::Configured).await,
             true => founders::may_still_join(shard).await,
         };
         let pause = match result {
@@ -153,7 +153,7 @@ pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> 
     }
     let patience = deadline.left() / 2;
     let result = match shard.node.config.is_founder() {
-        true => found(shard, Trigger::Commanded { excused, patience }).await,
+        true => bootstrap(shard, Trigger::Commanded { excused, patience }).await,
         false => match founders::none_to_join(shard).await {
             exists @ Err(Obstacle::Exists(_)) => exists,
             _ => Err(Obstacle::NoFounder),
@@ -173,7 +173,7 @@ pub async fn on_command(shard: &Shard, excused: Excused, deadline: Deadline) -> 
 ///
 /// The initial members are asked twice, because one round of answers is not a consistent snapshot.
 /// A member that is still empty in the second round was empty throughout the first.
-async fn found(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
+async fn bootstrap(shard: &Shard, trigger: Trigger) -> Result<(), Obstacle> {
     let first = founders::all_empty(shard).await?;
     if !planted!("founds-again") {
         require_unknown_cluster(shard, trigger).await?;

@@ -37,7 +37,7 @@ const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// The error metadata key with the IDs that the refusing node had before it was rebuilt.
 const FORMER_IDS: &str = "former_node_ids";
 /// The reason that is logged for the changes.
-const WHY: &str = "its data was damaged or lost, and it was rebuilt";
+const LOGGED_REASON: &str = "its data was damaged or lost, and it was rebuilt";
 
 /// The damaged data that a node has kept since it was rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,14 +175,16 @@ async fn execute(calls: &Calls, status: &GroupStatus, step: MembershipStep) -> R
     let call = Call::of_the_cluster(CHANGE_TIMEOUT);
     match step {
         MembershipStep::TakeIn { old, new } => {
-            Box::pin(add_rebuilt(&calls.writer, &call, (old, new), WHY)).await
+            Box::pin(add_rebuilt(&calls.writer, &call, (old, new), LOGGED_REASON)).await
         }
-        MembershipStep::Replace { old, new } => spares::replace(calls, &call, status, (old, new), WHY).await,
+        MembershipStep::Replace { old, new } => {
+            spares::replace(calls, &call, status, (old, new), LOGGED_REASON).await
+        }
         MembershipStep::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {
                 node_id,
                 expected_membership_id: status.membership_id.clone(),
-                context: Some(context_of_the_cluster(WHY)),
+                context: Some(context_of_the_cluster(LOGGED_REASON)),
                 ..v1::RemoveMemberRequest::default()
             };
             Box::pin(request.run(calls, &call, None)).await.map(drop)

@@ -39,10 +39,10 @@ pub(crate) struct Replica {
 
 /// The divergences that this process has found.
 #[derive(Debug, Default)]
-pub(crate) struct Divergences(Mutex<Found>);
+pub(crate) struct Divergences(Mutex<KnownDivergences>);
 
 #[derive(Debug, Default)]
-struct Found {
+struct KnownDivergences {
     /// The members whose state differed from this node's in the last comparison.
     nodes: BTreeSet<NodeId>,
     /// The members that a majority has decided against. They differ until they stop, which must not
@@ -53,7 +53,7 @@ struct Found {
 }
 
 impl Divergences {
-    fn lock(&self) -> MutexGuard<'_, Found> {
+    fn lock(&self) -> MutexGuard<'_, KnownDivergences> {
         self.0.lock()
     }
 }

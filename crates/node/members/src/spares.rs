@@ -125,7 +125,7 @@ fn is_vote_due(status: &GroupStatus, voters_wanted: u64) -> bool {
 }
 
 /// The best standby that is ready, to replace `old` or to be an additional voter.
-fn spare(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<NodeId> {
+fn best_standby(status: &GroupStatus, old: Option<&MemberStatus>) -> Option<NodeId> {
     let ready = status.members.iter().filter(|member| is_ready(status, member));
     let best = ready.min_by_key(|spare| {
         let is_beside = old.is_some_and(|old| old.location.shares_zone(&spare.location));
@@ -151,11 +151,11 @@ fn next(status: &GroupStatus, automation: &AutomationSection, leading: Duration)
     {
         return Some(MembershipStep::Replace {
             old: dead.id,
-            new: spare(status, Some(dead))?,
+            new: best_standby(status, Some(dead))?,
         });
     }
     let is_short = (voters(status).count() as u64) < automation.voters;
-    spare(status, None)
+    best_standby(status, None)
         .filter(|_| is_short)
         .map(MembershipStep::Promote)
 }

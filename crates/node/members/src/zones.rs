@@ -23,7 +23,7 @@ use super::{Members, fitness, leadership, spares};
 /// How long a node leads before it transfers leadership to a better zone. This doubles with each
 /// such transfer within [`BACKOFF_WINDOW`], because the preferred node may fail only while it
 /// leads.
-const LEADS_MIN: Duration = Duration::from_secs(10);
+const TENURE_MIN: Duration = Duration::from_secs(10);
 const BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
 /// The uptime that a node needs to get leadership for its zone. It excludes a node in a crash loop.
 const UPTIME_MIN: Duration = Duration::from_secs(15);
@@ -37,13 +37,13 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 /// This node's recent history as the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Tenure {
-    last: Mutex<Option<Led>>,
+    last: Mutex<Option<LastTenure>>,
     /// When this node transferred leadership to a better zone.
     handovers: Mutex<Vec<Instant>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Led {
+struct LastTenure {
     term: u64,
     since: Instant,
     until: Instant,
@@ -54,7 +54,7 @@ impl Tenure {
     fn leads(&self, term: u64) -> Duration {
         let (mut last, until) = (self.last.lock(), Instant::now());
         let since = last.filter(|led| led.term == term).map_or(until, |led| led.since);
-        *last = Some(Led { term, since, until });
+        *last = Some(LastTenure { term, since, until });
         until - since
     }
 
@@ -62,7 +62,7 @@ impl Tenure {
     fn patience(&self) -> Duration {
         let mut handovers = self.handovers.lock();
         handovers.retain(|at| at.elapsed() < BACKOFF_WINDOW);
-        LEADS_MIN * 2_u32.saturating_pow(handovers.len() as u32)
+        TENURE_MIN * 2_u32.saturating_pow(handovers.len() as u32)
     }
 }
 

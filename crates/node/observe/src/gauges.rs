@@ -94,14 +94,14 @@ fn record_queues(writer: &Writer, status: &GroupStatus) {
         metrics::gauge!(ADMISSION_IN_FLIGHT, "work" => work).set(in_use as f64);
         metrics::gauge!(ADMISSION_LIMIT, "work" => work).set(limit as f64);
     }
-    for (queue, length) in waiting(writer, status) {
+    for (queue, length) in queue_lengths(writer, status) {
         metrics::gauge!(QUEUE_LENGTH, "queue" => queue).set(length as f64);
     }
 }
 
 /// The lengths of this node's queues: writes for the sequencer, reads for a quorum, and writes to
 /// the Raft log.
-fn waiting(writer: &Writer, status: &GroupStatus) -> [(&'static str, u64); 3] {
+fn queue_lengths(writer: &Writer, status: &GroupStatus) -> [(&'static str, u64); 3] {
     [
         ("latch", writer.waiting() as u64),
         ("confirm", status.readers),
@@ -117,7 +117,7 @@ pub(crate) fn queues(writer: &Writer) -> Vec<v1::QueueStatus> {
         .in_flight(&writer.node.config.limits)
         .into_iter();
     let permits = permits.map(|(work, in_use, limit)| (work, in_use as u64, limit as u64));
-    let waiting = waiting(writer, &writer.shard.group.status()).into_iter();
+    let waiting = queue_lengths(writer, &writer.shard.group.status()).into_iter();
     let waiting = waiting.map(|(queue, length)| (queue, length, 0));
     permits
         .chain(waiting)

@@ -31,7 +31,7 @@ use crate::overview::OverviewCache;
 use crate::stragglers::BEHIND_MAX;
 
 /// A quorum is asked to confirm the leader at least this often, even if there are no reads.
-const PROBE: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the node checks whether a quorum still confirms the leader. Other changes take effect
 /// immediately.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -74,7 +74,10 @@ pub(super) fn has_caught_up(observer: &Observer) -> bool {
 /// Whether the state is no staler than one probe interval plus an election.
 fn is_current(shard: &Shard) -> bool {
     let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
-    shard.group.staleness().is_some_and(|age| age <= PROBE + election)
+    shard
+        .group
+        .staleness()
+        .is_some_and(|age| age <= PROBE_INTERVAL + election)
 }
 
 fn is_far_behind(shard: &Shard) -> bool {

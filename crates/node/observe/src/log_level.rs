@@ -7,7 +7,7 @@ use holdfast_wire::status::Reason;
 use parking_lot::Mutex;
 
 /// Sets the log level of the process, or says why it cannot.
-type Change = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+type SetLevel = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 /// The level of the log.
 pub struct LogLevel {
@@ -19,7 +19,7 @@ pub struct LogLevel {
 struct State {
     /// The current level, as the operator wrote it.
     level: String,
-    change: Option<Change>,
+    change: Option<SetLevel>,
 }
 
 impl LogLevel {
@@ -35,7 +35,7 @@ impl LogLevel {
     }
 
     /// Installs the function that sets the level.
-    pub fn changes_with(&self, change: Change) {
+    pub fn changes_with(&self, change: SetLevel) {
         self.lock().change = Some(change);
     }
 

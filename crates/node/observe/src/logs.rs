@@ -19,9 +19,9 @@ use super::Observer;
 /// Sets the gauges, and keeps the result for the status, which must not wait for the disk.
 pub async fn measure(observer: &Observer, duty: &Duty) -> Result<(), Failure> {
     let logs = duty.read(|input| {
-        let mut logs = Vec::from_iter(of_changes(input)?);
+        let mut logs = Vec::from_iter(change_log_reach(input)?);
         for kind in AuditKind::ALL {
-            logs.extend(of_audit(input, kind)?);
+            logs.extend(audit_log_reach(input, kind)?);
         }
         Ok(logs)
     });
@@ -29,7 +29,7 @@ pub async fn measure(observer: &Observer, duty: &Duty) -> Result<(), Failure> {
     Ok(())
 }
 
-fn of_changes(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
+fn change_log_reach(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
     let log = ChangeLog::open(&*input.view, SHARD, input.shard.group.applied_index())?;
     let floor = log.state.change_floor;
     let oldest = log
@@ -49,7 +49,7 @@ fn of_changes(input: &Input) -> Result<Option<v1::LogReach>, EngineError> {
     Ok(oldest.map(|oldest| message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
-fn of_audit(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
+fn audit_log_reach(input: &Input, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
     let name = kind.name().to_ascii_lowercase();
     let oldest = audit::oldest(&*input.view, kind)?.map(|oldest| age(input, oldest));
     metrics::gauge!(AUDIT_OLDEST_RECORD_AGE_SECONDS, "kind" => name.clone()).set(oldest.unwrap_or_default());

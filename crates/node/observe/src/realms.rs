@@ -20,7 +20,7 @@ const MEASURED_BYTES_MIN: i64 = 1024 * 1024;
 /// Reading many realms is slow, so one measurement is skipped for every this many of them.
 const REALMS_PER_SKIP: usize = 50;
 /// The most findings that an alarm names.
-const NAMED_MAX: usize = 5;
+const FINDINGS_MAX: usize = 5;
 /// The most realms in the overview.
 const LISTED_MAX: usize = 50;
 
@@ -136,11 +136,11 @@ fn set_gauges(realm: &RealmId, stored: f64, share: f64) {
 fn condition(kind: AlarmKind, findings: &[String], advice: &str) -> Option<Condition> {
     let named = match findings.len() {
         0 => return None,
-        1..=NAMED_MAX => findings.join("; "),
+        1..=FINDINGS_MAX => findings.join("; "),
         count => format!(
             "{}; and {} more",
-            findings[..NAMED_MAX].join("; "),
-            count - NAMED_MAX
+            findings[..FINDINGS_MAX].join("; "),
+            count - FINDINGS_MAX
         ),
     };
     Some(Condition {

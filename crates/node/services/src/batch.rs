@@ -68,7 +68,7 @@ async fn results(
     let mut bytes = 0;
     for wanted in read.identifiers.chunks(TOGETHER) {
         let named: Vec<_> = wanted.iter().map(|wanted| recognize(realm, wanted)).collect();
-        let find = |rows: &RowView, named: &Named<'_>| match named {
+        let find = |rows: &RowView, named: &Recognized<'_>| match named {
             Ok((wanted, named)) => {
                 accounts::look_up(rows, rows, &wanted.identifier, named, wanted.login_only, realm).map(Ok)
             }
@@ -106,9 +106,9 @@ async fn results(
 }
 
 /// An identifier with its canonical form, if it is well formed.
-type Named<'w> = Result<(&'w WantedIdentifier, CanonicalIdentifier), Rejection>;
+type Recognized<'w> = Result<(&'w WantedIdentifier, CanonicalIdentifier), Rejection>;
 
-fn recognize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>) -> Named<'w> {
+fn recognize<'w>(realm: &Realm, wanted: &'w Result<WantedIdentifier, Rejection>) -> Recognized<'w> {
     let wanted = wanted.as_ref().map_err(Rejection::clone)?;
     let named = accounts::normalize::recognize(&wanted.identifier, &realm.config)
         .map_err(|wrong| Rejection::Invalid(vec![FieldViolation::new(LOOKUP_VALUE_FIELD, wrong)]))?;

@@ -126,7 +126,9 @@ impl BatchService for Service {
             let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
             let batch = Batch {
                 service: self.clone(),
-                barrier: barrier(self.shard.clone(), &call, calls.len()).boxed().shared(),
+                barrier: shared_barrier(self.shard.clone(), &call, calls.len())
+                    .boxed()
+                    .shared(),
                 call,
                 arrived: Instant::now(),
                 outbox,
@@ -184,7 +186,7 @@ fn with_handlers(calls: Vec<v1::BatchedCall>) -> Result<Vec<(usize, v1::BatchedC
 
 /// The shared read barrier of a batch with this many calls. `None`: this node is overloaded or
 /// lags, so each read passes its own barrier, and is refused or forwarded as if it came alone.
-fn barrier(
+fn shared_barrier(
     shard: Arc<Shard>,
     batch: &Call,
     calls: usize,

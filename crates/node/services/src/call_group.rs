@@ -41,14 +41,14 @@ trait Job: Send {
 }
 
 /// The [`Job`] of one method. It stores its result in `answer`.
-struct Typed<'a, M, F, T, W> {
+struct TypedJob<'a, M, F, T, W> {
     message: M,
     work: F,
     answer: &'a mut Option<T>,
     future: PhantomData<W>,
 }
 
-impl<M: Rpc, F, T: Send, W> Job for Typed<'_, M, F, T, W>
+impl<M: Rpc, F, T: Send, W> Job for TypedJob<'_, M, F, T, W>
 where
     F: FnOnce(M, Call, Option<Permit>) -> W + Send,
     W: Future<Output = Result<T, Failure>> + Send,
@@ -100,7 +100,7 @@ impl Service {
             let mut answer = None;
             let (metadata, extensions, message) = request.into_parts();
             let head = Request::from_parts(metadata, extensions, ());
-            let job = Box::new(Typed {
+            let job = Box::new(TypedJob {
                 message,
                 work,
                 answer: &mut answer,

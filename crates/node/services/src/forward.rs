@@ -13,7 +13,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::Forwarded;
+use holdfast_node_calls::telemetry::ForwardObserver;
 use holdfast_node_members::{
     applying, fitness, joining, messages, numbering, rebuilding, removal, replicas, roster, zones,
 };
@@ -48,7 +48,7 @@ impl ForwardService for Service {
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
-        let mut running = Forwarded::begin(&self.calls, &message.method, &call.trace);
+        let mut running = ForwardObserver::begin(&self.calls, &message.method, &call.trace);
         let work = Box::pin(forwarded::execute(
             &self.calls,
             &message.method,

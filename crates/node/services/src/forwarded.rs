@@ -29,7 +29,7 @@ type Response<'a> = BoxFuture<'a, Result<Bytes, Failure>>;
 type Job = Box<dyn for<'a> FnOnce(&'a Calls, &'a Call, Option<Arc<Permit>>) -> Response<'a> + Send>;
 
 /// A decoded request.
-struct Decoded {
+struct DecodedRequest {
     realm: Option<RealmId>,
     job: Job,
 }
@@ -39,7 +39,7 @@ struct Handler {
     callers: Callers,
     work: Option<Work>,
     is_read: bool,
-    decode: fn(Bytes) -> Result<Decoded, DecodeError>,
+    decode: fn(Bytes) -> Result<DecodedRequest, DecodeError>,
 }
 
 impl Handler {
@@ -50,7 +50,7 @@ impl Handler {
             is_read: false,
             decode: |request| {
                 let message = M::decode(request)?;
-                Ok(Decoded {
+                Ok(DecodedRequest {
                     realm: message.addressed_realm(),
                     job: Box::new(|calls, call, permit| {
                         Box::pin(
@@ -70,7 +70,7 @@ impl Handler {
             is_read: true,
             decode: |request| {
                 let message = M::decode(request)?;
-                Ok(Decoded {
+                Ok(DecodedRequest {
                     realm: message.addressed_realm(),
                     job: Box::new(|calls, call, _| {
                         Box::pin(async move {
@@ -134,7 +134,7 @@ pub(super) async fn execute(
         Some(work) => Some(Arc::new(shard.admit(work, request.len())?)),
         None => None,
     };
-    let Decoded { realm, job } = (handler.decode)(request).map_err(|error| {
+    let DecodedRequest { realm, job } = (handler.decode)(request).map_err(|error| {
         let problem = Problem::new(Reason::Internal, "a forwarded request cannot be read");
         Failure::from(problem.fact("cause", error))
     })?;

@@ -25,7 +25,7 @@ use prost::Message;
 
 use super::account::RESPONSE_BYTES_MAX;
 use crate::leader_reads::Read;
-use crate::point_reads::{Found, PointRead, Query, ReadContext, Warm};
+use crate::point_reads::{CacheFootprint, Found, PointRead, Query, ReadContext};
 
 impl PointRead for v1::GetAccountRequest {
     type Query = GetAccount;
@@ -38,7 +38,7 @@ impl PointRead for v1::GetAccountRequest {
 impl Query for GetAccount {
     type Response = v1::GetAccountResponse;
     type Rows = Option<Account>;
-    const LIKELY: Likely = Likely::Present;
+    const UNCACHED_ROW_IS: Likely = Likely::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (self.realm.clone(), self.freshness)
@@ -49,7 +49,7 @@ impl Query for GetAccount {
     }
 
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
-        Ok(cached_encoding(&on.fresh, &self.account, &self.mask).map(|account| found(account, on)))
+        Ok(cached_encoding(&on.fresh, &self.account, &self.mask).map(|account| response_with(account, on)))
     }
 
     fn read(&self, rows: &RowView, _: Millis) -> Result<Self::Rows, EngineError> {
@@ -60,19 +60,19 @@ impl Query for GetAccount {
         &self,
         rows: Self::Rows,
         on: &ReadContext<'_>,
-        warm: Warm<'_>,
+        warm: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let account = readable(rows).map_err(Problem::not_readable)?;
         let id = account.id.clone();
         let redactor = HoldRedactor::of(&on.calls.shard, &on.call.caller, Some(&self.realm));
-        Ok(found(
+        Ok(response_with(
             encoded(&on.fresh, account, &id, &self.mask, redactor, warm.is_some()),
             on,
         ))
     }
 }
 
-fn found(account: Bytes, on: &ReadContext<'_>) -> Found<v1::GetAccountResponse> {
+fn response_with(account: Bytes, on: &ReadContext<'_>) -> Found<v1::GetAccountResponse> {
     let rest = v1::GetAccountResponse {
         account: None,
         consistency_token: on.token.clone(),

@@ -8,7 +8,7 @@
 use holdfast_accounts::{self as accounts, Versioned, View as _, kind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{SHARD, Shard};
@@ -61,8 +61,9 @@ pub(super) async fn page(
         stamp
     };
     let mut next = list.place.or(newest.map(OlderChange::At));
-    let may_read =
-        |collection: &str| collections::require(shard, &call.caller, realm, collection, Use::Read).is_ok();
+    let may_read = |collection: &str| {
+        collections::require(shard, &call.caller, realm, collection, CollectionAccess::Read).is_ok()
+    };
     while let Some(place) = next {
         let full = answer.changes.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
         if full || searches == 0 || deadline.passed() {

@@ -3,7 +3,7 @@
 use holdfast_accounts::{self as accounts, Keyed, View as _};
 use holdfast_api::encoded::Encoded;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::Likely;
 use holdfast_storage::schema::RowView;
@@ -17,7 +17,7 @@ use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
 use crate::item_reads::{declared_collection, find, invalid, readable, realm_of, require_readable};
-use crate::point_reads::{Found, PointRead, Query, ReadContext, ReadyResponse, Warm};
+use crate::point_reads::{CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse};
 
 impl PointRead for v1::GetItemRequest {
     type Query = GetItems;
@@ -30,7 +30,7 @@ impl PointRead for v1::GetItemRequest {
 impl Query for GetItems {
     type Response = v1::GetItemResponse;
     type Rows = accounts::Found<Option<Item>>;
-    const LIKELY: Likely = Likely::Present;
+    const UNCACHED_ROW_IS: Likely = Likely::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (realm_of(self), self.freshness)
@@ -52,7 +52,7 @@ impl Query for GetItems {
         &self,
         rows: Self::Rows,
         on: &ReadContext<'_>,
-        _: Warm<'_>,
+        _: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (account, item) = readable(rows)?;
         let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
@@ -88,7 +88,7 @@ impl Query for LookupItem {
     type Response = v1::LookupItemResponse;
     /// The item, and its account if the request has a mask.
     type Rows = (Keyed, Option<Box<Account>>);
-    const LIKELY: Likely = Likely::Absent;
+    const UNCACHED_ROW_IS: Likely = Likely::Absent;
 
     fn scope(&self) -> (RealmId, Freshness) {
         (self.realm.clone(), self.freshness)
@@ -101,7 +101,13 @@ impl Query for LookupItem {
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
         let (shard, name) = (&on.calls.shard, &self.place.collection);
         let rules = declared_collection(&on.fresh, name, false, || "collection".to_owned())?;
-        collections::require(shard, &on.call.caller, on.fresh.realm(), name, Use::Read)?;
+        collections::require(
+            shard,
+            &on.call.caller,
+            on.fresh.realm(),
+            name,
+            CollectionAccess::Read,
+        )?;
         if rules.of_realm.is_some() {
             let why = format!("\"{name}\" belongs to the realm, so get its items with `-` as the account");
             return Err(invalid("collection", why).into());
@@ -134,7 +140,7 @@ impl Query for LookupItem {
         &self,
         (keyed, account): Self::Rows,
         on: &ReadContext<'_>,
-        warm: Warm<'_>,
+        warm: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (id, account_state, item) = match keyed {
             Keyed::Item(id, account_state, item) => (id, account_state, item),

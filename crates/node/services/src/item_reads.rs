@@ -13,7 +13,7 @@ use holdfast_markers::planted;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, audit};
-use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_storage::engine::EngineError;
@@ -35,7 +35,7 @@ use crate::leader_reads::Read;
 
 /// A page ends when only this much time is left before the deadline, so that a slow scan still
 /// makes progress.
-const LEFT_MIN: Duration = Duration::from_millis(100);
+const TIME_LEFT_MIN: Duration = Duration::from_millis(100);
 
 /// The realm of a get.
 pub(super) fn realm_of(get: &GetItems) -> RealmId {
@@ -60,7 +60,13 @@ pub(super) fn require_readable(
         let is_dash = key.account.is_realm();
         if checked.replace((collection, is_dash)) != Some((collection, is_dash)) {
             let rules = declared_collection(fresh, collection, !is_dash, || field(at))?;
-            collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+            collections::require(
+                &calls.shard,
+                &call.caller,
+                fresh.realm(),
+                collection,
+                CollectionAccess::Read,
+            )?;
             if is_dash && !rules.unique_keys && rules.of_realm.is_none() {
                 let why = format!(
                     "the collection \"{collection}\" has no unique keys, so the request must name the account"
@@ -124,7 +130,7 @@ impl Read for v1::GetCollectionRequest {
         let rules = declared_collection(&fresh, &self.collection, false, || "collection".to_owned())?;
         let require =
             |how| collections::require(&calls.shard, &call.caller, fresh.realm(), &self.collection, how);
-        require(Use::Write).or_else(|_| require(Use::Read))?;
+        require(CollectionAccess::Write).or_else(|_| require(CollectionAccess::Read))?;
         Ok(v1::GetCollectionResponse {
             collection: Some(convert::collections::to_message(rules)),
             consistency_token: fresh.token(),
@@ -207,7 +213,13 @@ impl Read for v1::ListItemsRequest {
                         declared_collection(&fresh, collection, owner.is_some(), || "parent".to_owned())?;
                     owner = owner.or(rules.of_realm.map(|_| AccountId::realm()));
                 }
-                collections::require(&calls.shard, &call.caller, fresh.realm(), collection, Use::Read)?;
+                collections::require(
+                    &calls.shard,
+                    &call.caller,
+                    fresh.realm(),
+                    collection,
+                    CollectionAccess::Read,
+                )?;
             }
             if list.descending && (owner.is_none() || list.collection.is_none()) {
                 let why = "needs a `parent` that names one collection of one account, or of the realm";
@@ -318,8 +330,8 @@ impl Page<'_> {
                 answer.items.push(item);
             }
             let is_full = answer.items.len() >= list.page_size || bytes >= RESPONSE_BYTES_MAX;
-            let is_spent =
-                scanned >= shard.node.config.limits.scan_budget_rows || self.call.deadline.left() < LEFT_MIN;
+            let is_spent = scanned >= shard.node.config.limits.scan_budget_rows
+                || self.call.deadline.left() < TIME_LEFT_MIN;
             if (is_full || is_spent) && rows.peek().is_some() {
                 answer.next_page_token = list.token_after(fresh.realm(), &position);
                 break;
@@ -395,7 +407,7 @@ impl Page<'_> {
                 &self.call.caller,
                 self.fresh.realm(),
                 &place.collection,
-                Use::Read,
+                CollectionAccess::Read,
             )?;
         }
         Ok(is_listed)

@@ -95,15 +95,15 @@ macro_rules! item_mutations {
 
 item_mutations! {
     PutItemRequest => put_item, put, needs |put| (!put.session_stamp.is_empty()).then_some(Feature::Sessions);
-    UpdateItemRequest => update_item, updated;
+    UpdateItemRequest => update_item, update_response;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
     TakeItemRequest => take_item, taken;
-    IncrementItemRequest => increment_item, incremented;
+    IncrementItemRequest => increment_item, increment_response;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
-    TransactRequest => transact, transacted, needs feature_of;
-    SlideSessionRequest => slide_session, slid;
-    RotateSessionRequest => rotate_session, rotated, needs |_| Some(Feature::WholeSessions);
+    TransactRequest => transact, transact_response, needs feature_of;
+    SlideSessionRequest => slide_session, slide_response;
+    RotateSessionRequest => rotate_session, rotate_response, needs |_| Some(Feature::WholeSessions);
 }
 
 fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
@@ -122,14 +122,24 @@ fn feature_of(request: &v1::TransactRequest) -> Option<Feature> {
         .max()
 }
 
-fn slid(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::SlideSessionResponse {
+fn slide_response(
+    _: &RealmId,
+    _: ResponseShape,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::SlideSessionResponse {
     v1::SlideSessionResponse {
         expire_time: done.items.expire_time.map(time::timestamp),
         consistency_token,
     }
 }
 
-fn rotated(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::RotateSessionResponse {
+fn rotate_response(
+    _: &RealmId,
+    _: ResponseShape,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::RotateSessionResponse {
     v1::RotateSessionResponse {
         account_id: done.account.id.to_string(),
         etag: done.items.revision.to_string(),
@@ -146,7 +156,12 @@ fn put(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v
     }
 }
 
-fn updated(_: &RealmId, _: ResponseShape, done: Done, consistency_token: Bytes) -> v1::UpdateItemResponse {
+fn update_response(
+    _: &RealmId,
+    _: ResponseShape,
+    done: Done,
+    consistency_token: Bytes,
+) -> v1::UpdateItemResponse {
     v1::UpdateItemResponse {
         etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
@@ -173,7 +188,7 @@ fn taken(
     }
 }
 
-fn incremented(
+fn increment_response(
     realm: &RealmId,
     shape: ResponseShape,
     done: Done,
@@ -191,7 +206,7 @@ fn incremented(
     }
 }
 
-fn transacted(
+fn transact_response(
     realm: &RealmId,
     shape: ResponseShape,
     done: Done,
@@ -250,7 +265,7 @@ impl OnLeader<Service> for v1::BatchTransactRequest {
             match answer {
                 Ok((realm, done)) => {
                     newest = newest.max(Some((done.index, done.realm)));
-                    let one = shape.map(|shape| transacted(&realm, shape, done, Bytes::new()));
+                    let one = shape.map(|shape| transact_response(&realm, shape, done, Bytes::new()));
                     bytes += one.as_ref().map_or(0, Message::encoded_len);
                     result.response = one.filter(|_| bytes <= RESPONSE_BYTES_MAX);
                 }

@@ -27,8 +27,10 @@ use holdfast_storage::reading::{Reading, TOGETHER};
 use holdfast_types::Millis;
 use tonic::{Response, Status};
 
+pub(crate) use self::query::{
+    CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse, panic_error,
+};
 use self::query::{FirstAttempt, ReadingOf, catch_panic};
-pub(crate) use self::query::{Found, PointRead, Query, ReadContext, ReadyResponse, Warm, panic_error};
 use crate::call_group::CallGroup;
 use crate::handlers;
 use crate::leader_reads::{self, HEDGE_DELAY};

@@ -88,7 +88,7 @@ impl Read for v1::GetErasureReceiptRequest {
             .into_iter()
             .chain(subject.lines)
             .chain(times)
-            .chain(evidence(&answer, subject.remains));
+            .chain(evidence_lines(&answer, subject.remains));
         let text: String = lines.map(|(name, value)| format!("{name}: {value}\n")).collect();
         answer.note = shard.keys.signer(&keys)?.sign(&text);
         Ok(answer)
@@ -96,7 +96,7 @@ impl Read for v1::GetErasureReceiptRequest {
 }
 
 /// The receipt's lines about the progress of the erasure, and about what it does not cover.
-fn evidence(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
+fn evidence_lines(answer: &v1::GetErasureReceiptResponse, remains: &str) -> [(&'static str, String); 7] {
     let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
     let list = |names: &[String]| match names {
         [] => "(none)".into(),

@@ -12,7 +12,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::OnLeader;
-use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_write::change::{Basis, Decision};
@@ -83,7 +83,7 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
         &call.caller,
         fresh.realm(),
         &step.place.collection,
-        Use::Write,
+        CollectionAccess::Write,
     )?;
     let found = fresh.read(|rows| accounts::find_inventory(rows, rows.realm(), account));
     let Found::In(account, inventory) = found.await? else {

@@ -10,7 +10,7 @@ use crate::{Shard, rules};
 
 /// The kind of access to a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Use {
+pub enum CollectionAccess {
     /// Needs one of the collection's read roles.
     Read,
     /// Needs one of the collection's write roles.
@@ -19,22 +19,32 @@ pub enum Use {
 
 /// Refuses a caller that lacks this access to a collection. Only operators may access a collection
 /// that the realm has not declared.
-pub fn require(shard: &Shard, caller: &Caller, realm: &Realm, name: &str, how: Use) -> Result<(), Failure> {
+pub fn require(
+    shard: &Shard,
+    caller: &Caller,
+    realm: &Realm,
+    name: &str,
+    how: CollectionAccess,
+) -> Result<(), Failure> {
     let Some(enforced) = rules::enforced(shard)? else {
         return Ok(());
     };
     let collection = realm.config.collections.get(name);
     let is_named = |callers: &BTreeSet<String>| callers.is_empty() || callers.contains(caller.as_str());
     let roles: Vec<Role> = match (collection.filter(|one| is_named(&one.callers)), how) {
-        (Some(collection), Use::Read) => collection.read_roles.iter().copied().collect(),
-        (Some(collection), Use::Write) => collection.write_roles.iter().copied().collect(),
+        (Some(collection), CollectionAccess::Read) => collection.read_roles.iter().copied().collect(),
+        (Some(collection), CollectionAccess::Write) => collection.write_roles.iter().copied().collect(),
         (None, _) => Vec::new(),
     };
     if enforced.value.allow(caller.as_str(), Some(&realm.id), &roles) {
         return Ok(());
     }
     let mut refusal = rules::refusal(&enforced.value, caller.as_str(), Some(&realm.id), &roles);
-    let verb = if how == Use::Read { "read" } else { "write" };
+    let verb = if how == CollectionAccess::Read {
+        "read"
+    } else {
+        "write"
+    };
     refusal.message = match collection {
         Some(collection) if !is_named(&collection.callers) => {
             format!(
@@ -71,10 +81,10 @@ pub fn require_for(
         // Resolving a key to its account is a read.
         let needs_both = transaction.by_key && is_unique(name);
         if needs_both || step.action.needs_read_right() {
-            needed.insert((name, Use::Read));
+            needed.insert((name, CollectionAccess::Read));
         }
         if needs_both || step.action.needs_write_right() {
-            needed.insert((name, Use::Write));
+            needed.insert((name, CollectionAccess::Write));
         }
     }
     needed.retain(|(name, _)| realm.config.collections.contains_key(*name));
@@ -90,9 +100,9 @@ pub fn require_to_merge(shard: &Shard, caller: &Caller, realm: &Realm, name: &st
     match realm.config.collections.get(name) {
         // Moved tokens would give access to the surviving account.
         Some(one) if one.may_have_tokens() && one.on_merge == OnMerge::Move => {
-            require(shard, caller, realm, name, Use::Write)
+            require(shard, caller, realm, name, CollectionAccess::Write)
         }
         Some(one) if one.callers.is_empty() && one.write_roles.contains(&Role::Application) => Ok(()),
-        _ => require(shard, caller, realm, name, Use::Write),
+        _ => require(shard, caller, realm, name, CollectionAccess::Write),
     }
 }

@@ -17,8 +17,8 @@ use tonic::Status;
 use super::Shard;
 
 /// The error metadata that identifies the bootstrap of the refusing node.
-const NAME: &str = "founding_name";
-const TIME_MS: &str = "founding_time_ms";
+const FOUNDING_NAME_KEY: &str = "founding_name";
+const FOUNDING_TIME_KEY: &str = "founding_time_ms";
 
 impl Shard {
     /// The header of a call from this node to node `to`.
@@ -43,8 +43,8 @@ impl Shard {
             if let Some(two) = self.group.meet(Some(sender), Founding { time, name }) {
                 let problem = Problem::new(Reason::WrongCluster, two.to_string());
                 return Err(problem
-                    .fact(NAME, two.own.name)
-                    .fact(TIME_MS, two.own.time.0)
+                    .fact(FOUNDING_NAME_KEY, two.own.name)
+                    .fact(FOUNDING_TIME_KEY, two.own.time.0)
                     .into());
             }
         }
@@ -108,7 +108,7 @@ impl Shard {
 pub fn founding_in(refusal: &Status) -> Option<Founding> {
     let facts = ErrorView::of(refusal)?.metadata;
     Some(Founding {
-        time: Millis(facts.get(TIME_MS)?.parse().ok()?),
-        name: facts.get(NAME)?.parse().ok()?,
+        time: Millis(facts.get(FOUNDING_TIME_KEY)?.parse().ok()?),
+        name: facts.get(FOUNDING_NAME_KEY)?.parse().ok()?,
     })
 }

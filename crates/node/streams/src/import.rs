@@ -72,7 +72,7 @@ const CHECKPOINT_ITEMS: u64 = 1_000;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many indexes are reserved beyond the newest item. An item starts only once its index is
 /// reserved (see [`progress`]).
-const RESERVE: u64 = 20_000;
+const INDEXES_RESERVED: u64 = 20_000;
 /// Maximum number of items in one message.
 const BATCH_ITEMS_MAX: usize = 1_000;
 /// The size limit of a job's items. A larger item is sent alone.
@@ -222,7 +222,7 @@ impl<'o> Import<'o> {
         access::admit(&self.calls.shard, methods::IMPORT_ACCOUNTS.callers, &self.call).await?;
         let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
         self.calls.rates.admit(&limits, 1)?;
-        self.state = self.store(0, RESERVE).await?;
+        self.state = self.store(0, INDEXES_RESERVED).await?;
         self.position = self.state.resume_after_index;
         if self.position > 0 {
             reached!("import.resumed");
@@ -254,7 +254,7 @@ impl<'o> Import<'o> {
             }
             tokio::select! {
                 biased;
-                stored = stored(&mut self.checkpoint), if self.checkpoint.is_some() => {
+                stored = checkpoint_done(&mut self.checkpoint), if self.checkpoint.is_some() => {
                     self.checkpoint = None;
                     self.state = stored?;
                 }
@@ -479,7 +479,7 @@ impl<'o> Import<'o> {
             moved >= CHECKPOINT_ITEMS || (moved > 0 && self.last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL);
         if due || waiting.is_some() {
             self.last_checkpoint = Instant::now();
-            let through = waiting.unwrap_or(self.newest) + RESERVE;
+            let through = waiting.unwrap_or(self.newest) + INDEXES_RESERVED;
             self.checkpoint = Some(self.store(self.position, through).boxed());
         }
     }
@@ -522,7 +522,7 @@ fn how_many_fit(results: &[v1::ImportItemResult]) -> usize {
 }
 
 /// The stored state, once the checkpoint in progress is done.
-async fn stored(checkpoint: &mut Option<Checkpoint>) -> Result<ImportState, Failure> {
+async fn checkpoint_done(checkpoint: &mut Option<Checkpoint>) -> Result<ImportState, Failure> {
     match checkpoint {
         Some(checkpoint) => checkpoint.await,
         None => std::future::pending().await,

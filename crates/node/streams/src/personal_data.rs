@@ -19,7 +19,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::access;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::SHARD;
-use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_storage::engine::EngineError;
@@ -83,7 +83,7 @@ pub async fn start(
         .iter()
         .filter(|(_, rules)| with_session_values && rules.sessions)
     {
-        collections::require(shard, &call.caller, fresh.realm(), name, Use::Read)?;
+        collections::require(shard, &call.caller, fresh.realm(), name, CollectionAccess::Read)?;
     }
     let mut export = Export {
         with_session_values,

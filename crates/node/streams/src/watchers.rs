@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 /// choose the names.
 const NAMES_MAX: usize = 100;
 /// The label for all consumers beyond that limit.
-const OTHERS: &str = "others";
+const OTHERS_LABEL: &str = "others";
 
 /// All streams with a named consumer.
 #[derive(Debug, Clone, Default)]
@@ -20,7 +20,7 @@ pub struct Watchers(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    streams: BTreeMap<u64, Watched>,
+    streams: BTreeMap<u64, StreamState>,
     /// The number of the next stream.
     next: u64,
     /// Names that are in the metrics.
@@ -28,7 +28,7 @@ struct State {
 }
 
 #[derive(Debug)]
-struct Watched {
+struct StreamState {
     consumer: String,
     /// All changes before this time were sent.
     complete: Millis,
@@ -51,7 +51,7 @@ impl Watchers {
         let mut state = self.lock();
         let stream = state.next;
         state.next += 1;
-        let watched = Watched {
+        let watched = StreamState {
             consumer: consumer.to_owned(),
             complete,
         };
@@ -66,7 +66,7 @@ impl Watchers {
     /// that is furthest behind counts.
     pub fn lags(&self, log_clock: Millis) -> BTreeMap<String, Duration> {
         let mut lags = BTreeMap::new();
-        for Watched { consumer, complete } in self.lock().streams.values() {
+        for StreamState { consumer, complete } in self.lock().streams.values() {
             let lag = Duration::from_millis(log_clock.0.saturating_sub(complete.0));
             let longest = lags.entry(consumer.clone()).or_insert(lag);
             *longest = lag.max(*longest);
@@ -88,12 +88,12 @@ impl Watchers {
             shown.insert(name, Default::default());
         }
         if state.series.len() == NAMES_MAX {
-            shown.insert(OTHERS, Default::default());
+            shown.insert(OTHERS_LABEL, Default::default());
         }
-        for Watched { consumer, .. } in state.streams.values() {
+        for StreamState { consumer, .. } in state.streams.values() {
             let name = match state.series.get(consumer) {
                 Some(name) => name.as_str(),
-                None => OTHERS,
+                None => OTHERS_LABEL,
             };
             let (streams, lag) = shown.entry(name).or_default();
             *streams += 1;

@@ -217,9 +217,9 @@ pub(super) struct Calls(Arc<AtomicUsize>);
 
 impl Calls {
     /// Counts a call until the result is dropped.
-    pub(super) fn wait(&self) -> Waiting {
+    pub(super) fn wait(&self) -> WaitingCall {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Waiting(self.clone())
+        WaitingCall(self.clone())
     }
 
     fn are_waiting(&self) -> bool {
@@ -228,9 +228,9 @@ impl Calls {
 }
 
 /// A drop guard for a call that is waiting for its response.
-pub(super) struct Waiting(Calls);
+pub(super) struct WaitingCall(Calls);
 
-impl Drop for Waiting {
+impl Drop for WaitingCall {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }

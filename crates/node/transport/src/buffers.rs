@@ -26,7 +26,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 use tower_layer::Layer;
 
-use self::arriving::Arriving;
+use self::arriving::ArrivingBody;
 pub(super) use self::arriving::WINDOW_BYTES;
 pub use self::holder::Charge;
 use self::holder::{Holder, Size};
@@ -89,7 +89,7 @@ where
         } else {
             Protocol::Http
         };
-        let request = request.map(|body| Body::new(Arriving::new(body, &buffers, protocol, bytes_max)));
+        let request = request.map(|body| Body::new(ArrivingBody::new(body, &buffers, protocol, bytes_max)));
         let answer = self.inner.call(request);
         answer
             .map_ok(move |response| counted(response, &buffers, protocol))

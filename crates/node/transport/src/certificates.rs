@@ -227,7 +227,7 @@ pub(super) fn objections(
         ));
     }
     if let Some(authority) = authority.filter(|_| needs.peers && in_date && !parsed.is_ca())
-        && !signed(&first, own, authority, now)
+        && !is_signed_by(&first, own, authority, now)
     {
         found.push(format!(
             "{what} was not signed by an authority in {}; if an intermediate authority signed it, add that authority's \
@@ -238,7 +238,7 @@ pub(super) fn objections(
     found
 }
 
-fn signed(
+fn is_signed_by(
     certificate: &EndEntityCert<'_>,
     own: &Certificates,
     authority: &Certificates,

@@ -27,10 +27,10 @@ pub(super) struct Expiring {
     warning_ms: u64,
     /// Whether `used` has entries. This lets most calls skip the lock.
     any: AtomicBool,
-    used: Mutex<BTreeMap<SerialNumber, Used>>,
+    used: Mutex<BTreeMap<SerialNumber, CertificateUse>>,
 }
 
-struct Used {
+struct CertificateUse {
     name: String,
     valid_until: Millis,
     last: Millis,
@@ -63,7 +63,7 @@ impl Expiring {
         if let Some(known) = used.get_mut(&certificate.serial) {
             known.last = now;
         } else if is_soon && used.len() < REMEMBERED_MAX {
-            let new = Used {
+            let new = CertificateUse {
                 name: name.to_owned(),
                 valid_until,
                 last: now,
@@ -84,7 +84,7 @@ impl Expiring {
         self.any.store(!used.is_empty(), Ordering::Relaxed);
         let mut sorted: Vec<_> = used.iter().collect();
         sorted.sort_by_key(|(_, used)| used.valid_until);
-        let message = |(serial, used): (&SerialNumber, &Used)| {
+        let message = |(serial, used): (&SerialNumber, &CertificateUse)| {
             let verb = if now > used.valid_until {
                 "expired"
             } else {
@@ -96,7 +96,7 @@ impl Expiring {
         sorted.into_iter().map(message).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SerialNumber, Used>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SerialNumber, CertificateUse>> {
         self.used.lock()
     }
 }

@@ -132,7 +132,7 @@ where
         .map_or(ARRIVAL_TIMEOUT, |limit| limit.min(ARRIVAL_TIMEOUT));
     let message = match timeout(patience, read(&mut body, bytes_max)).await {
         Ok(body) => body.and_then(|body| call.to_message(body)),
-        Err(_) => Err(incomplete()),
+        Err(_) => Err(incomplete_request()),
     };
     let message = match message {
         Ok(message) => message,
@@ -168,7 +168,7 @@ async fn read(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let mut kept = BytesMut::with_capacity(announced.min(bytes_max));
     let mut too_large = false;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|status| Problem::of_status(&status).unwrap_or_else(incomplete))?;
+        let frame = frame.map_err(|status| Problem::of_status(&status).unwrap_or_else(incomplete_request))?;
         let Ok(data) = frame.into_data() else { continue };
         too_large |= kept.len() + data.len() > bytes_max;
         if too_large {
@@ -185,7 +185,7 @@ async fn read(body: &mut Body, bytes_max: usize) -> Result<Bytes, Problem> {
 
 /// The problem of a request that has not arrived completely, because its caller was too slow or has
 /// disconnected. This call did nothing, but an earlier one with the same request ID may have.
-fn incomplete() -> Problem {
+fn incomplete_request() -> Problem {
     let why = "the request did not arrive completely; send it again";
     Problem::new(Reason::DeadlineExceeded, why).of_request_id()
 }

@@ -28,7 +28,7 @@ pub(crate) fn router<P: Probe>(metrics: PrometheusHandle, probe: P) -> Router {
                 )
             }),
         )
-        .route_layer(middleware::from_fn_with_state(probe.clone(), guarded::<P>))
+        .route_layer(middleware::from_fn_with_state(probe.clone(), authorize::<P>))
         .route("/healthz", get(move || async move { health(&probe) }))
         .route("/readyz", get(move || async move { readiness(&ready) }))
         .layer(middleware::map_response(counted))
@@ -41,7 +41,7 @@ async fn counted(ConnectInfo(client): ConnectInfo<Client>, response: Response) -
 }
 
 /// Middleware that authorizes requests for the console and the metrics.
-async fn guarded<P: Probe>(
+async fn authorize<P: Probe>(
     State(probe): State<P>,
     ConnectInfo(client): ConnectInfo<Client>,
     mut request: Request,

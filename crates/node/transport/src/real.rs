@@ -33,8 +33,8 @@ use super::tonic_errors::TonicErrorsLayer;
 use super::{Health, PeerCertificate, Probe, Tls, TransportError, http};
 
 /// How often a silent connection is sent a ping, and how long the answer may take.
-const PING: Duration = Duration::from_secs(20);
-const PONG: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The idle timeouts: `first` for the TLS handshake or the first byte, and `silence` for a
 /// connection that answers no pings.
 const IDLE_TIMEOUTS: IdleTimeouts = IdleTimeouts {
@@ -64,7 +64,7 @@ const PEER_WINDOW_BYTES: u32 = 16 << 20;
 const POOL_BYTES_MIN: u64 = 16 << 20;
 
 /// The layers around the services of a port.
-type Wrapped = Stack<TonicErrorsLayer, Stack<ConnectLayer, Stack<CountingLayer, Plain>>>;
+type PortLayers = Stack<TonicErrorsLayer, Stack<ConnectLayer, Stack<CountingLayer, Plain>>>;
 
 /// A bound socket. It is bound before anything else starts, so that a port in use causes a clear
 /// error.
@@ -156,7 +156,7 @@ async fn bind_when_available(
 }
 
 /// The server of the peer port.
-pub fn peer_server() -> Server<Wrapped> {
+pub fn peer_server() -> Server<PortLayers> {
     server(None)
         .initial_stream_window_size(PEER_WINDOW_BYTES)
         .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
@@ -164,37 +164,37 @@ pub fn peer_server() -> Server<Wrapped> {
 
 /// A server for clients, which accepts gRPC and the Connect protocol. `message_bytes_max` limits
 /// their messages.
-pub fn public_server(message_bytes_max: usize) -> Server<Wrapped> {
+pub fn public_server(message_bytes_max: usize) -> Server<PortLayers> {
     server(Some(message_bytes_max)).initial_connection_window_size(WINDOW_BYTES)
 }
 
-fn server(message_bytes_max: Option<usize>) -> Server<Wrapped> {
+fn server(message_bytes_max: Option<usize>) -> Server<PortLayers> {
     let public = message_bytes_max.is_some();
     Server::builder()
         .accept_http1(public)
         .layer(CountingLayer { message_bytes_max })
         .layer(ConnectLayer { message_bytes_max })
         .layer(TonicErrorsLayer { public })
-        .http2_keepalive_interval(Some(PING))
-        .http2_keepalive_timeout(Some(PONG))
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .max_concurrent_streams(4096)
 }
 
 /// Limits the age of connections, for a port to which clients stay connected. An old connection is
 /// sent GOAWAY, so that clients find new nodes behind a load balancer or a name with several
 /// addresses. Work in progress on the connection is finished, even a stream that takes a day.
-pub fn with_max_connection_age(server: Server<Wrapped>) -> Server<Wrapped> {
+pub fn with_max_connection_age(server: Server<PortLayers>) -> Server<PortLayers> {
     with_age_limit(server, CONNECTION_AGE_MAX)
 }
 
-fn with_age_limit(server: Server<Wrapped>, age: Duration) -> Server<Wrapped> {
+fn with_age_limit(server: Server<PortLayers>, age: Duration) -> Server<PortLayers> {
     // Jitter keeps nodes that started together from losing their clients together.
     server.max_connection_age(age.mul_f64(rand::random_range(0.9..1.1)))
 }
 
 /// Serves until `stop`, then finishes calls in progress.
 pub async fn serve_grpc(
-    router: Router<Wrapped>,
+    router: Router<PortLayers>,
     listener: Listener,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), String> {
@@ -212,7 +212,7 @@ pub async fn serve_grpc(
 /// connections are still accepted, because not every client checks a node's health before it
 /// connects, and a refusal would cost it a call. They too are told to end a little later.
 pub async fn serve_clients(
-    router: Router<Wrapped>,
+    router: Router<PortLayers>,
     listener: Listener,
     lifecycle: Lifecycle,
 ) -> Result<(), String> {
@@ -247,7 +247,7 @@ pub async fn serve_clients(
 }
 
 /// Adds health and reflection, so that load balancers and grpcurl work without `.proto` files.
-pub fn with_standard(router: Router<Wrapped>, health: &Health) -> Router<Wrapped> {
+pub fn with_standard(router: Router<PortLayers>, health: &Health) -> Router<PortLayers> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(holdfast_wire::FILE_DESCRIPTOR_SET)
@@ -367,17 +367,19 @@ pub async fn serve_http(
 fn recorder() -> &'static PrometheusHandle {
     static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
     // The buckets range from a sync on a fast disk (0.1 ms) to a call during a failover (seconds).
-    const SECONDS: [f64; 16] = [
+    const SECONDS_BUCKETS: [f64; 16] = [
         0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
         10.0,
     ];
-    const COUNTS: [f64; 11] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0];
+    const COUNT_BUCKETS: [f64; 11] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0];
     RECORDER.get_or_init(|| {
         let builder = PrometheusBuilder::new()
-            .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS)
-            .and_then(|builder| builder.set_buckets_for_metric(Matcher::Suffix("_entries".into()), &COUNTS))
+            .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS_BUCKETS)
             .and_then(|builder| {
-                builder.set_buckets_for_metric(Matcher::Suffix("_round_readers".into()), &COUNTS)
+                builder.set_buckets_for_metric(Matcher::Suffix("_entries".into()), &COUNT_BUCKETS)
+            })
+            .and_then(|builder| {
+                builder.set_buckets_for_metric(Matcher::Suffix("_round_readers".into()), &COUNT_BUCKETS)
             })
             .expect("the lists of buckets are not empty");
         let recorder = builder.build_recorder();

@@ -22,8 +22,8 @@ use super::{ClientIdentity, Expiry, PeerCertificate, Probe, Reload, Token, Trans
 
 /// How often a silent connection is sent a ping, and how long the answer may take, as in
 /// production.
-const PING: Duration = Duration::from_secs(20);
-const PONG: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An address to listen on.
 pub struct Listener {
@@ -204,8 +204,8 @@ impl SpanExporter {
 /// The server of the peer port, with the same keepalive pings as in production.
 pub fn peer_server() -> Server {
     Server::builder()
-        .http2_keepalive_interval(Some(PING))
-        .http2_keepalive_timeout(Some(PONG))
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
 }
 
 /// Simulated clients speak only gRPC.

@@ -32,7 +32,7 @@ use super::client_certificates::{Expiring, LogLimiter};
 use super::client_name::client_name;
 use super::ready_connection::Client;
 use super::tokens::Tokens;
-use super::verifiers::{Incoming, Outgoing, Revoked, end_of, life_of, presented};
+use super::verifiers::{ClientVerifier, PeerServerVerifier, Revoked, end_of, life_of, presented};
 use super::{ClientIdentity, Expiry, PeerCertificate, Reload, Token, TransportError};
 
 /// The certificates of this node. Clones share them.
@@ -42,7 +42,7 @@ pub struct Tls(Arc<Shared>);
 struct Shared {
     section: TlsSection,
     needs: Requirements,
-    in_use: RwLock<Arc<Loaded>>,
+    in_use: RwLock<Arc<LoadedCertificates>>,
     /// What the last reload read, if those files are not in use yet.
     seen: Mutex<Option<Result<Files, String>>>,
     /// Why newer files are not in use.
@@ -97,7 +97,7 @@ impl Files {
 }
 
 /// A consistent set of certificates, with the TLS configuration of each port.
-struct Loaded {
+struct LoadedCertificates {
     files: Files,
     own: Certificates,
     authority: Option<Certificates>,
@@ -119,7 +119,7 @@ pub(super) struct Port {
     pub(super) authority_ends: Vec<UnixTime>,
 }
 
-impl Loaded {
+impl LoadedCertificates {
     /// # Errors
     /// If a file holds no certificate or key, or the key belongs to another certificate.
     fn new(files: Files, section: &TlsSection) -> Result<Self, String> {
@@ -159,7 +159,7 @@ impl Loaded {
         let public = for_port(Audience::Public, &["h2", "http/1.1"])?;
         let peers = for_port(Audience::Peers, &["h2"])?;
         let observers = for_port(Audience::Observers, &["http/1.1"])?;
-        Ok(Loaded {
+        Ok(LoadedCertificates {
             files,
             own,
             authority,
@@ -213,7 +213,7 @@ fn verifier(
         .chunks(1)
         .map(|one| Ok((life_of(&one[0]), trusting(one)?)));
     let own_name = client_name(&own.chain[0], &section.peer_name, section.client_name);
-    Ok(Arc::new(Incoming {
+    Ok(Arc::new(ClientVerifier {
         inner: trusting(&all)?,
         of_nodes: trusting(&authority.chain)?,
         of_clients: of_clients.collect::<Result<_, String>>()?,
@@ -247,7 +247,12 @@ impl Tls {
             return Ok(None);
         };
         let (loaded, tokens) = Files::read(&section)
-            .and_then(|files| Ok((Loaded::new(files, &section)?, Tokens::new(&section.issuers)?)))
+            .and_then(|files| {
+                Ok((
+                    LoadedCertificates::new(files, &section)?,
+                    Tokens::new(&section.issuers)?,
+                ))
+            })
             .map_err(|message| TransportError::Certificate {
                 what: "the [tls] section cannot be used".into(),
                 message,
@@ -265,7 +270,7 @@ impl Tls {
         }))))
     }
 
-    fn in_use(&self) -> Arc<Loaded> {
+    fn in_use(&self) -> Arc<LoadedCertificates> {
         self.0.in_use.read().clone()
     }
 
@@ -312,8 +317,8 @@ impl Tls {
 
     /// Checks whether files can replace those in use. Others must accept the new certificate,
     /// unless they reject the current one too.
-    fn replacement(&self, files: Files, in_use: &Loaded) -> Result<Loaded, String> {
-        let loaded = Loaded::new(files, &self.0.section)?;
+    fn replacement(&self, files: Files, in_use: &LoadedCertificates) -> Result<LoadedCertificates, String> {
+        let loaded = LoadedCertificates::new(files, &self.0.section)?;
         let objections = self.objections_to(&loaded);
         if !objections.is_empty() && self.objections_to(in_use).is_empty() {
             return Err(objections.join("; "));
@@ -331,7 +336,7 @@ impl Tls {
         self.objections_to(&self.in_use())
     }
 
-    fn objections_to(&self, loaded: &Loaded) -> Vec<String> {
+    fn objections_to(&self, loaded: &LoadedCertificates) -> Vec<String> {
         let authority = loaded.authority.as_ref();
         let mut found = objections(&loaded.own, authority, &self.0.needs, UnixTime::now());
         if let Some(serial) = loaded.serial_number().filter(|serial| self.0.revoked.has(serial)) {
@@ -492,7 +497,7 @@ impl Tls {
                 let provider = Arc::new(ring::default_provider());
                 let inner =
                     WebPkiServerVerifier::builder_with_provider(roots(&authority.chain), provider).build();
-                let verifier = Outgoing {
+                let verifier = PeerServerVerifier {
                     inner: inner.map_err(|error| error.to_string())?,
                     revoked: self.0.revoked.clone(),
                 };

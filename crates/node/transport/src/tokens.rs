@@ -25,7 +25,7 @@ use self::issuer::{Issuer, Key};
 use super::token::{Token, invalid, require_unexpired};
 
 /// Maximum number of cached tokens. Each takes less than 500 bytes.
-const KNOWN_MAX: usize = 20_000;
+const CACHED_TOKENS_MAX: usize = 20_000;
 /// How many invalid signatures are checked per connection and second. More would take CPU time from
 /// other callers. A new connection costs its client a handshake.
 const WRONG_SIGNATURES_MAX: u32 = 10;
@@ -60,7 +60,7 @@ impl Tokens {
         let issuers: Vec<_> = issuers.iter().map(Issuer::new).collect::<Result<_, _>>()?;
         Ok((!issuers.is_empty()).then(|| Tokens {
             issuers,
-            known: Cache::new(KNOWN_MAX),
+            known: Cache::new(CACHED_TOKENS_MAX),
         }))
     }
 

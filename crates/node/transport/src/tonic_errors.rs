@@ -26,12 +26,12 @@ use tonic::codegen::http::{HeaderMap, Request, Response, header};
 use tower_layer::Layer;
 
 /// Services whose errors stay unchanged.
-const STANDARD: [&str; 3] = [
+const STANDARD_SERVICES: [&str; 3] = [
     "/grpc.health.v1.Health/",
     "/grpc.reflection.v1.ServerReflection/",
     "/grpc.reflection.v1alpha.ServerReflection/",
 ];
-const DETAILS: &str = "grpc-status-details-bin";
+const DETAILS_HEADER: &str = "grpc-status-details-bin";
 
 /// Wraps all services of a port in [`TonicErrors`].
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +74,11 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
-        if !self.public || STANDARD.iter().any(|standard| path.starts_with(standard)) {
+        if !self.public
+            || STANDARD_SERVICES
+                .iter()
+                .any(|standard| path.starts_with(standard))
+        {
             return self.inner.call(request).boxed();
         }
         let limit = match check_headers(request.headers()) {
@@ -130,7 +134,7 @@ fn check_headers(headers: &HeaderMap) -> Result<Option<std::time::Duration>, Fie
 /// Adds details to an answer that has an error status without details.
 fn with_details(response: Response<Body>) -> Response<Body> {
     let headers = response.headers();
-    if headers.get("grpc-status").is_none_or(|code| code == "0") || headers.contains_key(DETAILS) {
+    if headers.get("grpc-status").is_none_or(|code| code == "0") || headers.contains_key(DETAILS_HEADER) {
         return response;
     }
     let Some(status) = Status::from_header_map(headers) else {

@@ -61,7 +61,7 @@ impl Revoked {
 
 /// Checks the certificates of the clients and peers that connect to this node.
 #[derive(Debug)]
-pub(super) struct Incoming {
+pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
     /// Verifies the certificates with one of `node_names`. Such a name often has the operator role,
     /// so no client CA may issue it.
@@ -76,7 +76,7 @@ pub(super) struct Incoming {
     pub(super) calls_check_dates: bool,
 }
 
-impl ClientCertVerifier for Incoming {
+impl ClientCertVerifier for ClientVerifier {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -159,12 +159,12 @@ impl ClientCertVerifier for Incoming {
 
 /// Checks the certificates of the nodes that this node connects to.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct PeerServerVerifier {
     pub(super) inner: Arc<WebPkiServerVerifier>,
     pub(super) revoked: Revoked,
 }
 
-impl ServerCertVerifier for Outgoing {
+impl ServerCertVerifier for PeerServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -131,7 +131,7 @@ fn realm_owned_item<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemP
 }
 
 /// A realm, and whether it is known to have had an account.
-type Rules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
+type RealmRules = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
 impl Evaluator {
     /// The applied state, overlaid with the entries in flight. `tip` is the state after those
@@ -268,7 +268,7 @@ impl Evaluator {
         Ok(())
     }
 
-    fn inputs(&self, rules: &Result<Rules, Failure>) -> EvaluationInputs {
+    fn inputs(&self, rules: &Result<RealmRules, Failure>) -> EvaluationInputs {
         let log_clock = self.state.stamp.millis();
         EvaluationInputs {
             term: self.term,
@@ -280,7 +280,12 @@ impl Evaluator {
         }
     }
 
-    fn evaluate(&self, request: &Request, rules: Result<Rules, Failure>, rows: Arc<dyn View>) -> Verdict {
+    fn evaluate(
+        &self,
+        request: &Request,
+        rules: Result<RealmRules, Failure>,
+        rows: Arc<dyn View>,
+    ) -> Verdict {
         let inputs = self.inputs(&rules);
         let decide = || {
             let (realm, inhabited) = rules?;
@@ -338,7 +343,7 @@ impl Evaluator {
     }
 
     /// The realm, including changes that are proposed but not yet applied.
-    fn rules(&self, number: RealmNumber) -> Result<Rules, Failure> {
+    fn rules(&self, number: RealmNumber) -> Result<RealmRules, Failure> {
         let shard = &*self.shard;
         let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
         let is_changed = self

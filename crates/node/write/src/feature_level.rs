@@ -43,7 +43,7 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What each other member has last reported about its release.
 #[derive(Debug, Default)]
-pub struct Reported(Mutex<BTreeMap<NodeId, Report>>);
+pub struct ReportedLevels(Mutex<BTreeMap<NodeId, Report>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Report {
@@ -54,7 +54,7 @@ struct Report {
     at: Instant,
 }
 
-impl Reported {
+impl ReportedLevels {
     /// Stores a member's report.
     pub fn keep(&self, node: NodeId, report: &ReportReply) {
         let report = Report {
@@ -141,7 +141,7 @@ pub async fn finalize_in_time(writer: &Writer) -> Result<(), Failure> {
 
 /// An upgrade that can still be undone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pending {
+pub struct PendingUpgrade {
     /// The feature level that the cluster gets when the upgrade is final.
     pub level: u32,
     /// The time until the upgrade is finalized automatically. `None`: some members do not run the
@@ -150,14 +150,14 @@ pub struct Pending {
 }
 
 /// The upgrade that can still be undone, if any. Only the leader has the reports to tell.
-pub fn pending(writer: &Writer) -> Option<Pending> {
+pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
     let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
     if is_final || created_with(&writer.shard).ok()? >= FEATURE_LEVEL {
         return None;
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
     let is_possible = !wait.is_zero() && members_lacking(writer, FEATURE_LEVEL, REPORT_AGE_MAX).is_empty();
-    Some(Pending {
+    Some(PendingUpgrade {
         level: FEATURE_LEVEL,
         left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
     })

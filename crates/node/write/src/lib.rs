@@ -49,7 +49,7 @@ use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use self::feature_level::Reported;
+use self::feature_level::ReportedLevels;
 
 pub use self::jobs::{Answer, Done};
 use self::jobs::{Job, Progress};
@@ -64,7 +64,7 @@ pub struct Writer {
     /// The replica that the writes go to.
     pub shard: Arc<Shard>,
     /// The feature levels that the other members support.
-    pub reported_levels: Reported,
+    pub reported_levels: ReportedLevels,
     queue: Queue,
     row_memory: RowMemory,
     latches: Latches,
@@ -78,7 +78,7 @@ impl Writer {
         Writer {
             node: shard.node.clone(),
             shard: shard.clone(),
-            reported_levels: Reported::default(),
+            reported_levels: ReportedLevels::default(),
             queue: Queue::new(),
             row_memory: RowMemory::new(),
             latches: Latches::new(),

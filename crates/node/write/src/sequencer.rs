@@ -260,7 +260,7 @@ async fn propose(writer: &Arc<Writer>, chain: &mut Chain, entry: Entry<'_>) {
     }
     Prepared::enter(&prepared, Stage::Commit);
     let outcome = if prepared.iter().all(Prepared::is_job) && unlucky!("sequencer.entry-refused") {
-        refused().boxed()
+        injected_refusal().boxed()
     } else {
         let encoded = EncodedCommand(command::encode(&command));
         writer.shard.group.propose_in_order(encoded, term).await
@@ -361,7 +361,7 @@ fn evaluate_again(writer: &Writer, mut job: Box<Job>) {
 /// Simulates Raft refusing an entry. Raft may refuse one entry and accept the next, if this node
 /// briefly cannot act as the leader. That is rare, so the simulation injects it. The refusal is
 /// delayed, so that the next entry is evaluated before it is known.
-async fn refused() -> Result<Committed, ProposeError> {
+async fn injected_refusal() -> Result<Committed, ProposeError> {
     tokio::time::sleep(Duration::from_millis(5)).await;
     Err(ProposeError::NotAppended { leader: None })
 }

@@ -7,14 +7,14 @@
 
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
 
-use super::{ENTRIES_MAX, TOGETHER};
+use super::{CHANGES_PER_ENTRY, ENTRIES_MAX};
 
 /// How many items are removed for each one written. The surplus covers the pauses between rounds.
 const SURPLUS: usize = 2;
 /// The most cleanups in an urgent step. This bounds its memory.
-const CLEANUPS_MAX: usize = ENTRIES_MAX * TOGETHER;
+const CLEANUPS_MAX: usize = ENTRIES_MAX * CHANGES_PER_ENTRY;
 /// The cap on the debt. It bounds the time for which clients are slowed down after a long wait.
-const OWED_MAX: usize = 100_000;
+const DEBT_MAX: usize = 100_000;
 
 /// Computes the size of the next cleanup step.
 pub(super) struct Pace {
@@ -35,8 +35,8 @@ impl Pace {
         Pace {
             written,
             owed: 0,
-            cleanups: TOGETHER,
-            items: TOGETHER,
+            cleanups: CHANGES_PER_ENTRY,
+            items: CHANGES_PER_ENTRY,
             entries: 1,
         }
     }
@@ -45,7 +45,7 @@ impl Pace {
     pub(super) fn begin(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
         let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(SURPLUS));
-        self.owed = self.owed.saturating_add(more).min(OWED_MAX);
+        self.owed = self.owed.saturating_add(more).min(DEBT_MAX);
         self.entries = more
             .div_ceil(STEP_ITEMS_MAX)
             .min(2 * self.entries)
@@ -53,8 +53,8 @@ impl Pace {
         let cleanups = (self.owed * self.cleanups).div_ceil(self.items);
         // Steps grow gradually. Otherwise a long wait would be followed by a step that blocks all
         // writes.
-        let most = (2 * self.cleanups).clamp(TOGETHER, CLEANUPS_MAX);
-        (self.owed >= TOGETHER).then_some(cleanups.min(most))
+        let most = (2 * self.cleanups).clamp(CHANGES_PER_ENTRY, CLEANUPS_MAX);
+        (self.owed >= CHANGES_PER_ENTRY).then_some(cleanups.min(most))
     }
 
     /// Records what the step has done. A cleanup that removes nothing counts as one item.
@@ -73,7 +73,7 @@ mod tests {
         let mut pace = Pace::new(0);
         [1, 2, 3, 4, 5, 6].map(|step| {
             let urgent = pace.begin(step * came);
-            let cleanups = urgent.unwrap_or(TOGETHER);
+            let cleanups = urgent.unwrap_or(CHANGES_PER_ENTRY);
             pace.end(cleanups, cleanups * items_per_cleanup);
             urgent
         })

@@ -15,7 +15,7 @@ use holdfast_storage::schema::session::{DueSession, due_until};
 use holdfast_wire::status::Reason;
 
 use super::pace::Pace;
-use super::{ENTRIES_MAX, TOGETHER};
+use super::{CHANGES_PER_ENTRY, ENTRIES_MAX};
 use crate::runner::{Duty, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, tidying};
 
@@ -26,7 +26,7 @@ pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> 
     let (mut until, mut after) = (None, None);
     loop {
         let urgent = pace.begin(calls.writer.items_written());
-        let count = urgent.unwrap_or(TOGETHER).min(DUE_MAX);
+        let count = urgent.unwrap_or(CHANGES_PER_ENTRY).min(DUE_MAX);
         let read = duty.read(move |input| {
             let until = until.unwrap_or(input.sure_time);
             Ok((Some(until), due_until(&*input.view, until, after, count)?))
@@ -36,7 +36,7 @@ pub async fn expire_sessions(calls: &Calls, duty: &Duty) -> Result<(), Failure> 
         let Some(last) = due.last() else { return Ok(()) };
         after = Some(last.position.clone());
         let entries: Vec<Vec<Request>> = due
-            .chunks(TOGETHER)
+            .chunks(CHANGES_PER_ENTRY)
             .map(|due| due.iter().map(request).collect())
             .collect();
         let batches = stream::iter(entries).map(|requests| expire_batch(calls, duty, requests));

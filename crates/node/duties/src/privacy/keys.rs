@@ -23,7 +23,7 @@ use super::Privacy;
 use crate::runner::Duty;
 
 /// How long a leader without keys waits for another member to take over.
-const HANDOVER: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The key rows of a new cluster. They have keys only if this node has a root key.
 pub(crate) async fn first(shard: &Shard) -> Result<Mutation, Failure> {
@@ -175,7 +175,7 @@ pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
             reached!("keys.leadership-handed-over");
             if shard
                 .group
-                .transfer_leadership(Some(other), &[], Instant::now() + HANDOVER)
+                .transfer_leadership(Some(other), &[], Instant::now() + TRANSFER_TIMEOUT)
                 .await
                 .is_ok()
             {
@@ -183,7 +183,7 @@ pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
             }
         }
     } else if able.len() == members.len() || planted!("keys-used-before-all-have-them") {
-        let switch = switch(shard, stored)?;
+        let switch = activate_proposed(shard, stored)?;
         privacy.writer.mutate(switch, term).await?;
         reached!("keys.switched");
     }
@@ -191,7 +191,7 @@ pub async fn lead(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
 }
 
 /// The mutation with which the proposed keys take effect.
-fn switch(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
+fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
     let before = stored.value.current();
     let verifier_key = std::mem::take(&mut stored.value.proposed_verifier_key);
     if !verifier_key.is_empty() {

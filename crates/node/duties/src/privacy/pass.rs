@@ -17,7 +17,7 @@ use crate::runner::Duty;
 /// The retry pause while the compaction is blocked.
 const PAUSE: Duration = Duration::from_millis(250);
 /// A compaction that is not urgent is spread over this time, unless the store is small.
-const SPREAD: Duration = Duration::from_secs(12 * 3_600);
+const COMPACTION_WINDOW: Duration = Duration::from_secs(12 * 3_600);
 const BYTES_PER_SECOND_MIN: f64 = 20e6;
 
 /// Runs an erasure compaction if the leader has ordered a new one.
@@ -26,12 +26,12 @@ pub async fn round(privacy: &Privacy, duty: &Duty) -> Result<(), Failure> {
     if order.number <= privacy.shard.group.cleaned() {
         return Ok(());
     }
-    let made = make(privacy, duty, order).await;
+    let made = compact(privacy, duty, order).await;
     *privacy.pass.lock() = CompactionProgress::default();
     made
 }
 
-async fn make(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failure> {
+async fn compact(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let failed = |error| shard.stop_on_unreadable_row(&error);
     let note = |ratio: f64, obstacle: Option<String>| {
@@ -71,7 +71,7 @@ async fn make(privacy: &Privacy, duty: &Duty, order: Order) -> Result<(), Failur
                 note(ratio, None);
                 duty.stepped(Some(ratio));
                 let due = began
-                    + SPREAD
+                    + COMPACTION_WINDOW
                         .mul_f64(ratio)
                         .min(Duration::from_secs_f64(done_bytes as f64 / BYTES_PER_SECOND_MIN));
                 while Instant::now() < due && privacy.stages()?.asked <= shard.group.cleaned() {

@@ -30,7 +30,7 @@ const UNSTORED_STEPS_MAX: u32 = 100;
 
 /// The effects that retention rules would have on a range of accounts.
 #[derive(Default)]
-pub struct Found {
+pub struct RetentionEffects {
     /// The accounts that have expired, or that have expired attributes.
     pub expired: Vec<(AccountId, Expired)>,
     /// How many accounts were examined.
@@ -46,8 +46,8 @@ pub fn find(
     sure_time: Millis,
     after: Option<&AccountId>,
     found_max: usize,
-) -> Result<Found, EngineError> {
-    let mut found = Found::default();
+) -> Result<RetentionEffects, EngineError> {
+    let mut found = RetentionEffects::default();
     for account in schema::account::accounts_after(rows.stored(), rows.realm(), after) {
         let account = account?;
         let expired = accounts::expired(rows, rules, &account, sure_time)?;
@@ -84,7 +84,7 @@ fn has_retention_rules(realm: &Realm) -> bool {
 
 /// Progress that is not stored yet.
 #[derive(Clone)]
-enum Unstored {
+enum UnstoredProgress {
     /// The progress of this many steps that only read.
     Read(Retaining, u32),
     /// The progress of a step that has changed accounts.
@@ -94,7 +94,7 @@ enum Unstored {
 fn step(
     input: &Input,
     number: RealmNumber,
-    unstored: &mut Option<Unstored>,
+    unstored: &mut Option<UnstoredProgress>,
 ) -> Result<Option<ScanStep>, EngineError> {
     let (view, sure_time) = (&*input.view, input.sure_time);
     let is_paused = sure_time.0 < schema::ledger::stages(view)?.value.paused_until_ms;
@@ -108,10 +108,10 @@ fn step(
     let mut row = retaining::read(view, number)?;
     let (mut progress, steps) = match unstored.take() {
         None => (row.value.clone(), 0),
-        Some(Unstored::Read(progress, steps)) => (progress, steps),
-        Some(Unstored::Changed(progress)) => {
+        Some(UnstoredProgress::Read(progress, steps)) => (progress, steps),
+        Some(UnstoredProgress::Changed(progress)) => {
             row.value = progress;
-            return Ok(Some(ScanStep::write(stored(&row, &realm))));
+            return Ok(Some(ScanStep::write(guarded_mutation(&row, &realm))));
         }
     };
     let (rules, day) = (&realm.value.config.retention, sure_time.0 / DAY_MS);
@@ -126,7 +126,7 @@ fn step(
         begin(&mut progress, day, realm.value.revision);
     }
     let before = progress.last_account.clone();
-    let chosen = choose(
+    let chosen = choose_changes(
         &RowView::new(input.view.clone(), realm.clone()),
         sure_time,
         &mut progress,
@@ -137,11 +137,11 @@ fn step(
     // The write is skipped only if nothing but the position differs from the stored row.
     row.value.last_account.clone_from(&progress.last_account);
     if last.is_some() && chosen.is_empty() && row.value == progress && steps < UNSTORED_STEPS_MAX {
-        *unstored = Some(Unstored::Read(progress, steps + 1));
+        *unstored = Some(UnstoredProgress::Read(progress, steps + 1));
         return Ok(Some(ScanStep::default().reaching(ratio)));
     }
     if !chosen.is_empty() {
-        *unstored = Some(Unstored::Changed(progress.clone()));
+        *unstored = Some(UnstoredProgress::Changed(progress.clone()));
         go_back(&mut progress, before);
     }
     row.value = progress;
@@ -150,7 +150,7 @@ fn step(
         tidying::request(number, &account, Operation::Privacy(change), "")
     };
     Ok(Some(ScanStep {
-        mutation: stored(&row, &realm),
+        mutation: guarded_mutation(&row, &realm),
         requests: chosen.into_iter().map(request).collect(),
         counter: Some(RETENTION_CHANGES_TOTAL),
         ratio: Some(ratio),
@@ -177,7 +177,7 @@ fn go_back(progress: &mut Retaining, position: String) {
     progress.last_account = position;
 }
 
-fn stored(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutation {
+fn guarded_mutation(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutation {
     let mut mutation = row.mutation();
     mutation.guards.push(schema::realm::guard(realm));
     mutation
@@ -207,7 +207,7 @@ fn count(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy
 }
 
 /// Chooses and counts the changes of the next step.
-fn choose(
+fn choose_changes(
     rows: &RowView,
     sure_time: Millis,
     progress: &mut Retaining,

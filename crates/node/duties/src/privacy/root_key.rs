@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::TICK;
 
 /// The pause after the root key could not be used.
-const RETRY: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// The longest pause between two renewals. The file may get a token with a shorter life.
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -36,7 +36,7 @@ pub async fn keep_open(shard: Arc<Shard>) {
             // A new cluster uses its first keys immediately, so wake up on the next applied entry.
             let _timeout = shard.group.wait_applied(applied + 1, Instant::now() + TICK).await;
         } else if shard.keys.opened().problem.is_some() {
-            sleep(RETRY).await;
+            sleep(RETRY_PAUSE).await;
         } else {
             sleep(TICK).await;
         }
@@ -60,7 +60,7 @@ pub async fn keep_tokens(shard: Arc<Shard>) {
         let warning = renewed.iter().flatten().find_map(Token::warning);
         let is_fine = errors.is_empty() && warning.is_none();
         shard.keys.note_token_warning(warning);
-        let pause_max = if is_fine { RENEWAL_PAUSE_MAX } else { RETRY };
+        let pause_max = if is_fine { RENEWAL_PAUSE_MAX } else { RETRY_PAUSE };
         let pause = renewed
             .iter()
             .flatten()

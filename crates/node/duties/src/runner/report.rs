@@ -19,7 +19,7 @@ const FAILING_MAX: Duration = Duration::from_secs(300);
 const SILENCE_MAX: Duration = Duration::from_secs(1_800);
 /// Each start and each election causes temporary errors. The status has them only if they span this
 /// time.
-const BRIEF: Duration = Duration::from_secs(10);
+const TRANSIENT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Report {
@@ -86,7 +86,7 @@ impl Report {
         }
         let first = self.failing.map_or(now, |(first, _)| first);
         self.is_shown &= self.failing.is_some();
-        if !is_temporary || now - first >= BRIEF {
+        if !is_temporary || now - first >= TRANSIENT_MAX {
             (self.last_error, self.is_shown) = (Some((why, time)), true);
         }
         self.failing = Some((first, now));
@@ -168,7 +168,7 @@ mod tests {
             fail(&mut report, Reason::ClockSkew, "clock"),
             (false, "disk".into())
         );
-        sleep(BRIEF).await;
+        sleep(TRANSIENT_MAX).await;
         assert_eq!(
             fail(&mut report, Reason::ClockSkew, "clock"),
             (true, "clock".into())

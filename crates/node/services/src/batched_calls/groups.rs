@@ -21,7 +21,7 @@ const TIMEOUT_PARTS: u32 = 100;
 
 /// What the calls of a group must have in common.
 #[derive(PartialEq)]
-struct Common {
+struct GroupKey {
     realm: Option<RealmId>,
     consistency: Option<v1::Consistency>,
     feature: Option<Feature>,
@@ -30,7 +30,7 @@ struct Common {
 }
 
 struct Group<M> {
-    common: Common,
+    common: GroupKey,
     /// The shortest and the longest timeout.
     timeouts: (Duration, Duration),
     indexes: Vec<usize>,
@@ -51,7 +51,7 @@ pub(super) fn begin<'b, M: PointRead + prost::Name>(
         let Some(mut message) = batch.decode::<M>(call.index, call.request) else {
             continue;
         };
-        let common = Common {
+        let common = GroupKey {
             realm: message.realm(),
             consistency: message.consistency_mut().and_then(|given| given.clone()),
             feature: message.feature(),
@@ -74,7 +74,7 @@ pub(super) fn begin<'b, M: PointRead + prost::Name>(
 }
 
 impl<M: PointRead> Group<M> {
-    fn new(common: Common, timeout: Duration, capacity: usize) -> Self {
+    fn new(common: GroupKey, timeout: Duration, capacity: usize) -> Self {
         Group {
             common,
             timeouts: (timeout, timeout),
@@ -88,7 +88,7 @@ impl<M: PointRead> Group<M> {
         (self.timeouts.0.min(timeout), self.timeouts.1.max(timeout))
     }
 
-    fn takes(&self, common: &Common, timeout: Duration) -> bool {
+    fn takes(&self, common: &GroupKey, timeout: Duration) -> bool {
         let (shortest, longest) = self.timeouts_with(timeout);
         let is_alike = self.common == *common
             || (planted!("frame-mixes-consistencies") && self.common.realm == common.realm);

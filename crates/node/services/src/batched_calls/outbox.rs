@@ -20,13 +20,13 @@ const SMALL_BYTES: usize = 4 << 10;
 const MESSAGE_BYTES: usize = 256 << 10;
 
 /// A message, and the memory that it is charged until the caller has read it.
-type Counted = (v1::BatchResponse, Vec<Charge>);
+type ChargedMessage = (v1::BatchResponse, Vec<Charge>);
 
 pub(super) struct Outbox {
     shard: Arc<Shard>,
     backlog: Backlog,
     /// Unbounded, but it gets at most one message for each call.
-    sender: mpsc::UnboundedSender<Counted>,
+    sender: mpsc::UnboundedSender<ChargedMessage>,
     state: Mutex<State>,
 }
 
@@ -35,7 +35,7 @@ struct State {
     /// For each unanswered call, the `traceparent` to return. It is empty if the caller supplied
     /// the trace.
     open: Vec<Option<String>>,
-    next: Counted,
+    next: ChargedMessage,
     /// The size of the next message.
     bytes: usize,
     /// The leader's address in the next message.
@@ -50,7 +50,7 @@ impl Outbox {
         shard: Arc<Shard>,
         backlog: Backlog,
         calls: usize,
-    ) -> (Self, mpsc::UnboundedReceiver<Counted>) {
+    ) -> (Self, mpsc::UnboundedReceiver<ChargedMessage>) {
         let (sender, messages) = mpsc::unbounded_channel();
         let state = Mutex::new(State {
             open: vec![Some(String::new()); calls],

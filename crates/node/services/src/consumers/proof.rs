@@ -19,7 +19,7 @@ use holdfast_wire::convert::cursor::Cursor;
 const ENTRIES_MAX: usize = 10_000;
 
 /// A consumer's proven progress.
-pub(super) struct Proven {
+pub(super) struct ProvenProgress {
     /// The consumer has received every purge from its registration up to this stamp.
     pub(super) through: Stamp,
     /// The gap that blocks further progress, if any.
@@ -39,7 +39,7 @@ pub(super) fn of(
     realm: &KnownRealm,
     consumer: &Consumer,
     cursor: &Cursor,
-) -> Result<Proven, EngineError> {
+) -> Result<ProvenProgress, EngineError> {
     let through = match realm {
         KnownRealm::Present(_) => reached(view, &cursor.position)?,
         KnownRealm::Purged(purged)
@@ -47,7 +47,7 @@ pub(super) fn of(
         {
             let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
             if is_inherited && consumer.acknowledged_stamp < purged.stamp.0 {
-                return Ok(Proven {
+                return Ok(ProvenProgress {
                     through: before(purged.stamp),
                     missed: Some(Missed::LostAccounts),
                 });
@@ -73,14 +73,14 @@ pub(super) fn of(
             );
             let is_missed = entry.realm == cursor.realm && empties;
             if is_missed || count > ENTRIES_MAX {
-                return Ok(Proven {
+                return Ok(ProvenProgress {
                     through: before(entry.stamp),
                     missed: is_missed.then_some(Missed::Purge(entry.stamp)),
                 });
             }
         }
     }
-    Ok(Proven {
+    Ok(ProvenProgress {
         through,
         missed: None,
     })

@@ -43,7 +43,7 @@ pub(crate) trait Query: Send + Sync {
     /// The data that the query reads from the rows.
     type Rows: Send;
     /// Whether an uncached row probably exists.
-    const LIKELY: Likely;
+    const UNCACHED_ROW_IS: Likely;
 
     /// The query's realm, and how fresh the rows must be.
     fn scope(&self) -> (RealmId, Freshness);
@@ -58,18 +58,18 @@ pub(crate) trait Query: Send + Sync {
     /// must have no side effects.
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError>;
 
-    /// Builds the response, and may cache it if the rows were [`Warm`].
+    /// Builds the response, and may cache it if the rows were [`CacheFootprint`].
     fn finish(
         &self,
         rows: Self::Rows,
         on: &ReadContext<'_>,
-        warm: Warm<'_>,
+        warm: CacheFootprint<'_>,
     ) -> Result<Found<Self::Response>, Failure>;
 }
 
 /// Computes which rows a read depends on, for caching. `None`: the rows came from disk, so they are
 /// too rarely read to cache the response.
-pub(crate) type Warm<'a> = Option<&'a dyn Fn() -> Option<Footprint>>;
+pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<Footprint>>;
 
 /// The answer to a point read.
 pub(crate) struct Found<R> {
@@ -159,7 +159,7 @@ impl<'a> ReadContext<'a> {
         if let Some(found) = catch_panic(|| query.begin(self))?? {
             return Ok(FirstAttempt::Found(found));
         }
-        let mut reading = Reading::for_a_read(Q::LIKELY);
+        let mut reading = Reading::for_a_read(Q::UNCACHED_ROW_IS);
         reading.compute(&self.fresh.view, |view| self.read(query, view));
         if reading.has_guesses() {
             return Ok(FirstAttempt::Missing(reading));
@@ -183,7 +183,7 @@ impl<'a> ReadContext<'a> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;
         let footprint = || reading.footprint(&*self.fresh.view);
-        let warm: Warm<'_> = (!reading.is_cold()).then_some(&footprint);
+        let warm: CacheFootprint<'_> = (!reading.is_cold()).then_some(&footprint);
         catch_panic(|| query.finish(rows, self, warm))?
     }
 }

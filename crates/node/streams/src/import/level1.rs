@@ -24,7 +24,7 @@ use crate::Streams;
 
 /// At feature level 1, the items of a job are executed one at a time. This many are executed before
 /// the results are returned.
-const ALONE_MAX: usize = 8;
+const SERIAL_ITEMS_MAX: usize = 8;
 /// Maximum number of items in progress. Each of them is a call of its own for the leader.
 pub(super) const WINDOW_MAX: usize = 256;
 
@@ -118,8 +118,8 @@ pub(super) async fn execute_first(
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Vec<Result<v1::ImportItemResult, Failure>> {
-    let mut results = Vec::with_capacity(ALONE_MAX);
-    for item in items.into_iter().take(ALONE_MAX) {
+    let mut results = Vec::with_capacity(SERIAL_ITEMS_MAX);
+    for item in items.into_iter().take(SERIAL_ITEMS_MAX) {
         let result = execute_item(options, birth, item, calls, call, permit.clone()).await;
         let has_failed = result.is_err();
         results.push(result);

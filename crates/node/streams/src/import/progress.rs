@@ -75,8 +75,8 @@ impl OnLeader<Streams> for ImportCheckpoint {
                 let before = found.as_ref().map(|found| &found.value);
                 import::same_mode(before.and_then(|before| before.mode), mode)?;
                 import::require_unchanged_restore(before.and_then(|before| before.restore), self.restore)?;
-                let progress = advanced(before, options.import_id, &self, now, window_ms);
-                if before.is_some_and(|before| same(before, &progress)) {
+                let progress = after_checkpoint(before, options.import_id, &self, now, window_ms);
+                if before.is_some_and(|before| stores_the_same(before, &progress)) {
                     return Ok(Decision::keep(progress));
                 }
                 let expect = found
@@ -90,7 +90,7 @@ impl OnLeader<Streams> for ImportCheckpoint {
 }
 
 /// The progress after a checkpoint.
-fn advanced(
+fn after_checkpoint(
     before: Option<&ImportProgress>,
     import: RequestId,
     checkpoint: &ImportCheckpoint,
@@ -153,7 +153,7 @@ fn advanced(
 }
 
 /// Whether the two differ only in details that need not be stored.
-fn same(before: &ImportProgress, after: &ImportProgress) -> bool {
+fn stores_the_same(before: &ImportProgress, after: &ImportProgress) -> bool {
     (
         before.resume_after_index,
         before.reserved_through_index,
@@ -206,17 +206,17 @@ mod tests {
     fn no_item_changes_segment_while_its_record_exists() {
         let import = RequestId::from_parts(Millis(10_000), [0; 10]);
         // The import begins immediately, so its items have its birth.
-        let first = advanced(None, import, &checkpoint(0, 100), Millis(10_100), WINDOW);
+        let first = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_100), WINDOW);
         assert_eq!(births(&first), [(1, 10_000)]);
         // Positions never go back.
-        let second = advanced(Some(&first), import, &checkpoint(50, 20), Millis(10_200), WINDOW);
+        let second = after_checkpoint(Some(&first), import, &checkpoint(50, 20), Millis(10_200), WINDOW);
         assert_eq!(
             (second.resume_after_index, second.reserved_through_index),
             (50, 100)
         );
         assert_eq!(births(&second), [(1, 10_000)]);
         // Half a window later a new segment begins above everything that may have been tried.
-        let third = advanced(
+        let third = after_checkpoint(
             Some(&second),
             import,
             &checkpoint(60, 200),
@@ -226,14 +226,14 @@ mod tests {
         assert_eq!(births(&third), [(1, 10_000), (101, 10_600)]);
         // The request records of earlier attempts have expired. So the new segment begins after
         // the position, and not after everything that may have been tried.
-        let fourth = advanced(Some(&third), import, &checkpoint(0, 300), Millis(99_000), WINDOW);
+        let fourth = after_checkpoint(Some(&third), import, &checkpoint(0, 300), Millis(99_000), WINDOW);
         assert_eq!(births(&fourth), [(1, 10_000), (61, 99_000)]);
     }
 
     #[test]
     fn a_slow_import_never_uses_an_expired_birth() {
         let import = RequestId::from_parts(Millis(0), [0; 10]);
-        let mut progress = advanced(None, import, &checkpoint(0, 20_000), Millis(0), WINDOW);
+        let mut progress = after_checkpoint(None, import, &checkpoint(0, 20_000), Millis(0), WINDOW);
         for item in 1..100_u64 {
             let now = Millis(item * WINDOW / 10);
             let segment = progress
@@ -246,7 +246,7 @@ mod tests {
                 age_ms < WINDOW,
                 "item {item} would be tried with an id of {age_ms} ms"
             );
-            progress = advanced(
+            progress = after_checkpoint(
                 Some(&progress),
                 import,
                 &checkpoint(item, item + 20_000),
@@ -259,17 +259,17 @@ mod tests {
     #[test]
     fn an_import_with_an_old_id_gets_a_new_birth() {
         let import = RequestId::from_parts(Millis(5), [0; 10]);
-        let begun = advanced(None, import, &checkpoint(0, 100), Millis(10_000), WINDOW);
+        let begun = after_checkpoint(None, import, &checkpoint(0, 100), Millis(10_000), WINDOW);
         assert_eq!(births(&begun), [(1, 10_000)]);
     }
 
     #[test]
     fn the_number_of_segments_is_limited() {
         let import = RequestId::from_parts(Millis(0), [0; 10]);
-        let mut progress = advanced(None, import, &checkpoint(0, 1), Millis(0), WINDOW);
+        let mut progress = after_checkpoint(None, import, &checkpoint(0, 1), Millis(0), WINDOW);
         for round in 1..500_u64 {
             let moved = checkpoint(round * 10, round * 10 + 5);
-            progress = advanced(Some(&progress), import, &moved, Millis(round * 600), WINDOW);
+            progress = after_checkpoint(Some(&progress), import, &moved, Millis(round * 600), WINDOW);
         }
         assert_eq!(progress.segments.len(), SEGMENTS_MAX);
         assert!(progress.segments.is_sorted_by(|a, b| a.from_index < b.from_index));

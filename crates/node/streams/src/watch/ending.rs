@@ -49,7 +49,7 @@ pub(super) async fn send(
     };
     let kinds = &subscription.filter.kinds;
     if !kinds.is_empty() && !kinds.contains(&ChangeKind::Purged) {
-        return Err(ended(
+        return Err(purged_error(
             &realm,
             "this stream has no purges, so empty its copy yourself",
         ));
@@ -89,7 +89,7 @@ pub(super) async fn send(
             super::require_contact(shard)?;
             if position.accounts.is_complete() && !is_awaited(shard, &realm, &subscription.consumer)? {
                 outbox.read().await?;
-                return Err(ended(
+                return Err(purged_error(
                     &realm,
                     "this stream has delivered the purges of all its accounts",
                 ));
@@ -125,7 +125,7 @@ fn is_awaited(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<bool, Fa
         .any(|(id, one)| id == name && one.acknowledged_stamp < realm.stamp.0))
 }
 
-fn ended(realm: &PurgedRealm, result: &str) -> Failure {
+fn purged_error(realm: &PurgedRealm, result: &str) -> Failure {
     let why = format!("the realm {} was purged; {result}", realm.id);
     Problem::new(Reason::RealmDeleted, why)
         .fact("purge_time_ms", realm.stamp.millis().0)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, note_survivor};
 use holdfast_markers::planted;
-use holdfast_node_shard::collections::{self, Use};
+use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::holds::HoldRedactor;
 use holdfast_node_shard::{SHARD, Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
@@ -245,7 +245,7 @@ impl Feed {
         let realm = realms::by_number(shard, &shard.group.view(), self.realm.value.number).ok();
         let may_read = |name: &str| {
             realm.as_ref().is_some_and(|realm| {
-                collections::require(shard, &self.caller, &realm.value, name, Use::Read).is_ok()
+                collections::require(shard, &self.caller, &realm.value, name, CollectionAccess::Read).is_ok()
             })
         };
         for change in &mut self.changes {

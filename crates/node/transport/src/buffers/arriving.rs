@@ -21,7 +21,7 @@ use crate::connect_protocol::PREFIX;
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
 /// A request body that fails with OVERLOADED if it is evicted.
-pub(super) struct Arriving {
+pub(super) struct ArrivingBody {
     body: Body,
     buffers: Arc<Buffers>,
     messages: Messages,
@@ -32,7 +32,7 @@ pub(super) struct Arriving {
     has_failed: bool,
 }
 
-impl Arriving {
+impl ArrivingBody {
     /// `bytes_max`: the largest message of a client. `None` for other nodes.
     pub(super) fn new(
         body: Body,
@@ -50,7 +50,7 @@ impl Arriving {
             is_stream: false,
             has_ended_one: false,
         };
-        Arriving {
+        ArrivingBody {
             body,
             buffers: buffers.clone(),
             messages,
@@ -114,7 +114,7 @@ impl Arriving {
     }
 }
 
-impl http_body::Body for Arriving {
+impl http_body::Body for ArrivingBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -156,7 +156,7 @@ impl http_body::Body for Arriving {
     }
 }
 
-impl Drop for Arriving {
+impl Drop for ArrivingBody {
     fn drop(&mut self) {
         if let Some(holder) = &self.holder {
             holder.end();

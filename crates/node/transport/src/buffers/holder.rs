@@ -16,7 +16,7 @@ pub(super) const CALL_BYTES: usize = 8 << 10;
 /// The size up to which a holder counts as small.
 const SMALL_BYTES: usize = 64 << 10;
 /// A holder has stalled if its caller has made no progress for this long.
-pub(super) const STALL: Duration = Duration::from_secs(1);
+pub(super) const STALL_TIME: Duration = Duration::from_secs(1);
 /// A caller must transfer one part in this many of the holder's bytes to make progress, so a
 /// trickle counts as a stall.
 const PROGRESS_PARTS: usize = 64;
@@ -103,7 +103,7 @@ impl Holder {
     pub(super) fn stalled_for(&self, now: Instant) -> Option<Duration> {
         let meter = self.meter.lock();
         let idle = now.saturating_duration_since(meter.progressed);
-        (meter.waits > 0 && idle >= STALL).then_some(idle)
+        (meter.waits > 0 && idle >= STALL_TIME).then_some(idle)
     }
 
     /// Resets the stall timer, because the node itself may have paused between two messages.

@@ -41,7 +41,7 @@ pub(crate) fn counted(
     }
     let (mut head, mut body) = response.into_parts();
     let backlog = head.extensions.remove::<Backlog>();
-    let mut leaving = Leaving {
+    let mut leaving = LeavingBody {
         has_backlog: backlog.is_some(),
         holder: backlog.map_or_else(|| Holder::new(buffers), |backlog| backlog.0),
         protocol,
@@ -66,7 +66,7 @@ fn no_room() -> Status {
     problem.outcome(OutcomeView::Unknown).to_status()
 }
 
-struct Leaving {
+struct LeavingBody {
     holder: Arc<Holder>,
     protocol: Protocol,
     /// Whether a [`Backlog`] has already charged the messages.
@@ -79,7 +79,7 @@ struct Leaving {
     early: Option<Polled>,
 }
 
-impl Leaving {
+impl LeavingBody {
     /// Takes over the body, and what it has returned so far. Returns whether that fits.
     fn begin(&mut self, body: Body, first: Option<Polled>) -> bool {
         let holder = self.holder.clone();
@@ -165,7 +165,7 @@ fn message_of(polled: Polled) -> Result<Bytes, Polled> {
     }
 }
 
-impl http_body::Body for Leaving {
+impl http_body::Body for LeavingBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -192,7 +192,7 @@ impl http_body::Body for Leaving {
     }
 }
 
-impl Drop for Leaving {
+impl Drop for LeavingBody {
     fn drop(&mut self) {
         self.holder.end();
     }

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use tokio::time::advance;
 use tonic::Status;
 
-use super::holder::STALL;
+use super::holder::STALL_TIME;
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -26,13 +26,13 @@ fn is_overloaded(status: &Status) -> bool {
 /// A request whose caller sends what the test says.
 struct Upload {
     caller: UnboundedSender<Result<Frame<Bytes>, Status>>,
-    body: Arriving,
+    body: ArrivingBody,
 }
 
 impl Upload {
     fn new(buffers: &Arc<Buffers>, protocol: Protocol) -> Self {
         let (caller, frames) = unbounded();
-        let body = Arriving::new(
+        let body = ArrivingBody::new(
             Body::new(StreamBody::new(frames)),
             buffers,
             protocol,
@@ -112,7 +112,7 @@ async fn a_full_pool_refuses_large_calls_until_one_has_stalled() {
     let small: Vec<_> = (0..100).map(|_| answer(&buffers, 10_000).unwrap()).collect();
     drop(small);
 
-    advance(STALL).await;
+    advance(STALL_TIME).await;
     let upload = Upload::of(&buffers, 3 * MIB).unwrap();
     let ends = futures::future::join_all(unread.into_iter().map(read)).await;
     let cut: Vec<_> = ends.into_iter().filter_map(Result::err).collect();
@@ -128,7 +128,7 @@ async fn a_trickle_is_no_progress() {
     let buffers = pool().connect();
     let mut uploads: Vec<_> = std::iter::from_fn(|| Upload::of(&buffers, 3 * MIB)).collect();
     for _ in 0..4 {
-        advance(STALL / 2).await;
+        advance(STALL_TIME / 2).await;
         for (at, upload) in uploads.iter_mut().enumerate() {
             assert!(upload.send(&vec![0; if at == 2 { 100 } else { 100_000 }]));
         }
@@ -174,7 +174,7 @@ async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
     let (flooding, other) = (pool.connect(), pool.connect());
     let _slow = answer(&other, 10_000).unwrap();
     let _unread: Vec<_> = std::iter::from_fn(|| answer(&flooding, 10_000)).collect();
-    advance(STALL).await;
+    advance(STALL_TIME).await;
     assert!(answer(&other, 3 * MIB).is_some());
     assert!(flooding.check_open(Waker::noop()).is_err());
     assert!(other.check_open(Waker::noop()).is_ok());

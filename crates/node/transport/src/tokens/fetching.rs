@@ -19,7 +19,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn key_set(section: &IssuerSection) -> Result<Value, String> {
     if let Some(file) = section.keys_file.clone() {
-        return with_files(move || from_file(&file)).await;
+        return run_blocking(move || from_file(&file)).await;
     }
     let first = get(section, first_address(section)?).await?;
     if section.keys_url.is_some() {
@@ -68,8 +68,8 @@ fn address(text: &str) -> Result<Url, String> {
 
 async fn get(section: &IssuerSection, url: Url) -> Result<Value, String> {
     let (section, is_plain) = (section.clone(), url.scheme() == "http");
-    let client = with_files(move || client(&section, is_plain)).await?;
-    let failed = |error: reqwest::Error| format!("{url}: {}", innermost(&error));
+    let client = run_blocking(move || client(&section, is_plain)).await?;
+    let failed = |error: reqwest::Error| format!("{url}: {}", root_cause(&error));
     let mut answer = client.get(url.clone()).send().await.map_err(failed)?;
     if !answer.status().is_success() {
         return Err(format!("{url} answers with {}", answer.status()));
@@ -112,11 +112,11 @@ fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
         header.set_sensitive(true);
         builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, header)]));
     }
-    builder.build().map_err(|error| innermost(&error))
+    builder.build().map_err(|error| root_cause(&error))
 }
 
 /// Runs in a thread for blocking work, because a network file system may not answer.
-async fn with_files<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     tokio::task::spawn_blocking(work)
@@ -130,11 +130,11 @@ fn text_of(file: &Path) -> Result<String, String> {
     Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
-fn innermost(error: &(dyn Error + 'static)) -> String {
+fn root_cause(error: &(dyn Error + 'static)) -> String {
     // An `io::Error` does not give the error that it wraps as its source.
     let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     if let Some(inner) = wrapped.map(|inner| inner as &dyn Error).or(error.source()) {
-        return innermost(inner);
+        return root_cause(inner);
     }
     match error.downcast_ref() {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(other)))

@@ -21,7 +21,7 @@ use crate::token::invalid;
 const PAUSE_MS: u64 = 5_000;
 const PAUSE: Duration = Duration::from_millis(PAUSE_MS);
 /// The additional wait before the next periodic fetch. A token with an unknown key ends it early.
-const REST: Duration = Duration::from_secs(55);
+const REFRESH_DELAY: Duration = Duration::from_secs(55);
 
 pub(super) struct Issuer {
     pub(super) section: IssuerSection,
@@ -144,9 +144,9 @@ impl Issuer {
             let has_failed = taken.is_err();
             let had_failed = std::mem::replace(&mut self.state.write().trouble, taken.err()).is_some();
             rest = match (has_failed, had_failed) {
-                (false, _) => REST,
+                (false, _) => REFRESH_DELAY,
                 (true, false) => Duration::ZERO,
-                (true, true) => REST.min(rest * 2 + PAUSE),
+                (true, true) => REFRESH_DELAY.min(rest * 2 + PAUSE),
             };
             tokio::time::sleep(PAUSE).await;
             drop(tokio::time::timeout(rest, self.wanted.notified()).await);

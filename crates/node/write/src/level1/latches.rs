@@ -29,24 +29,24 @@ pub(crate) struct Latches {
 }
 
 /// A key's hash.
-type Hashed = u64;
+type KeyHash = u64;
 
 /// A key with an entry is held. The entry lists the requests that wait for it.
 #[derive(Debug)]
-struct Queues(Mutex<HashMap<Hashed, VecDeque<oneshot::Sender<Held>>>>);
+struct Queues(Mutex<HashMap<KeyHash, VecDeque<oneshot::Sender<HeldKey>>>>);
 
 /// One held key. Dropping it passes the key to the next request in the queue, even if the holder
 /// had stopped waiting before it got the key.
 #[derive(Debug)]
-struct Held {
+struct HeldKey {
     queues: Arc<Queues>,
-    key: Hashed,
+    key: KeyHash,
 }
 
 /// All keys of one request, held until dropped.
 #[derive(Debug)]
 pub(crate) struct LatchGuard {
-    _held: Vec<Held>,
+    _held: Vec<HeldKey>,
 }
 
 impl Latches {
@@ -58,7 +58,7 @@ impl Latches {
 
     /// Waits for all the keys. Dropping the future gives up its places in the queues.
     pub(crate) async fn acquire(&self, keys: impl IntoIterator<Item = impl Hash>) -> LatchGuard {
-        let mut keys: Vec<Hashed> = keys.into_iter().map(hashed).collect();
+        let mut keys: Vec<KeyHash> = keys.into_iter().map(hashed).collect();
         keys.sort_unstable();
         keys.dedup();
         let mut held = Vec::with_capacity(keys.len());
@@ -79,7 +79,7 @@ impl Latches {
                 }
             };
             held.push(match waiting {
-                None => Held {
+                None => HeldKey {
                     queues: self.queues.clone(),
                     key,
                 },
@@ -104,19 +104,19 @@ impl Latches {
 }
 
 /// The hash of a key. It is the same in every process, so that simulated runs repeat exactly.
-pub(crate) fn hashed(key: impl Hash) -> Hashed {
+pub(crate) fn hashed(key: impl Hash) -> KeyHash {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     hasher.finish()
 }
 
 impl Queues {
-    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<Hashed, VecDeque<oneshot::Sender<Held>>>> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<KeyHash, VecDeque<oneshot::Sender<HeldKey>>>> {
         self.0.lock()
     }
 }
 
-impl Drop for Held {
+impl Drop for HeldKey {
     fn drop(&mut self) {
         let next = {
             let mut queues = self.queues.lock();
@@ -134,7 +134,7 @@ impl Drop for Held {
         };
         if let Some(next) = next {
             // If the request gave up just now, the key is dropped again here, outside the lock.
-            drop(next.send(Held {
+            drop(next.send(HeldKey {
                 queues: self.queues.clone(),
                 key: self.key,
             }));

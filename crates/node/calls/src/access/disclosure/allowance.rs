@@ -16,13 +16,13 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// The accounts that each caller has seen, by the caller's name.
 #[derive(Debug, Default)]
-pub struct Allowances(Mutex<BTreeMap<String, Seen>>);
+pub struct Allowances(Mutex<BTreeMap<String, SeenAccounts>>);
 
 /// Counts as one account until it is dropped.
 pub(crate) type Reserved = Arc<()>;
 
 #[derive(Debug)]
-struct Seen {
+struct SeenAccounts {
     until: Instant,
     accounts: BTreeSet<u64>,
     /// Each write in progress holds a clone, so the reference count is the number of reservations.
@@ -65,10 +65,10 @@ impl Allowances {
         self.with(caller, now, |seen| seen.accounts.extend(hashes(accounts)));
     }
 
-    fn with<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut Seen) -> T) -> T {
+    fn with<T>(&self, caller: &str, now: Instant, change: impl FnOnce(&mut SeenAccounts) -> T) -> T {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
-        change(callers.entry(caller.to_owned()).or_insert_with(|| Seen {
+        change(callers.entry(caller.to_owned()).or_insert_with(|| SeenAccounts {
             until: now + DAY,
             accounts: BTreeSet::new(),
             changing: Reserved::default(),
