@@ -36,7 +36,7 @@ holdfast_metrics::table! {
     /// Bytes of the snapshot sent to a member that is too far behind to catch up from the log, by
     /// member. Only on the leader
     gauge RAFT_SNAPSHOT_SENT_BYTES: Bytes = "holdfast_raft_snapshot_sent_bytes";
-    /// Approximate share of the snapshot that a member has been sent or has installed, from 0 to 1,
+    /// Approximate part of the snapshot that a member has been sent or has installed, from 0 to 1,
     /// by member and step
     gauge RAFT_SNAPSHOT_RATIO = "holdfast_raft_snapshot_ratio";
     /// Snapshots that this node has sent to a member and that the member has installed

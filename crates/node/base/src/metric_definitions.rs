@@ -24,12 +24,12 @@ holdfast_metrics::table! {
     counter ACCEPT_ERRORS_TOTAL = "holdfast_accept_errors_total" ["port": "client", "admin", "peer", "metrics"];
     /// Calls refused because the node was at its limit of concurrent work
     counter ADMISSION_REFUSED_TOTAL = "holdfast_admission_refused_total" ["work": "read", "write", "stream", "watch", "item"];
-    /// Requests refused because a realm or a caller had used up its share
+    /// Requests refused because a realm or a caller exceeded its rate limit or quota
     counter SHARE_REFUSED_TOTAL = "holdfast_share_refused_total" ["limit": "rate", "storage"];
-    /// Size of the accounts and items, by realm: for `default`, and for those that have a share of
-    /// storage or at least 1 MiB. NaN once that no longer holds
+    /// Size of the accounts and items, by realm: for `default`, and for those that have a storage
+    /// quota or at least 1 MiB. NaN once that no longer holds
     gauge REALM_STORED_BYTES: Bytes = "holdfast_realm_stored_bytes";
-    /// The share of storage of these realms; +Inf: the realm has none
+    /// The storage quota of these realms; +Inf: the realm has none
     gauge REALM_SHARE_BYTES: Bytes = "holdfast_realm_share_bytes";
     /// Age of the oldest erasure that is still in the files of a member. 0: there is none
     gauge ERASURE_UNCLEAN_SECONDS: Seconds = "holdfast_erasure_unclean_seconds";
@@ -119,13 +119,13 @@ holdfast_metrics::table! {
     /// Steps of each kind of background work that may be in progress on average; +Inf: the node is
     /// idle
     gauge BULK_WIDTH = "holdfast_bulk_width";
-    /// Steps of background work, by duty
+    /// Steps of background work, by task
     counter DUTY_STEPS_TOTAL = "holdfast_duty_steps_total" ["duty"];
-    /// Errors of background work, by duty
+    /// Errors of background work, by task
     counter DUTY_ERRORS_TOTAL = "holdfast_duty_errors_total" ["duty"];
-    /// How much of a duty's round is done, from 0 to 1; NaN: not known, or there is no round
+    /// How much of a background task's round is done, from 0 to 1; NaN: not known, or there is no round
     gauge DUTY_PROGRESS_RATIO = "holdfast_duty_progress_ratio";
-    /// How long a duty has been failing; 0: it works
+    /// How long a background task has been failing; 0: it works
     gauge DUTY_FAILING_SECONDS: Seconds = "holdfast_duty_failing_seconds";
     /// Age of the oldest change in the change log; 0: there is none
     gauge CHANGE_LOG_REACH_SECONDS: Seconds = "holdfast_change_log_reach_seconds";

@@ -92,7 +92,11 @@ final class SessionCodec {
    * The revision is that of the last check for undone merges, or 0. {@link HoldfastSessions} needs
    * none, and stores the {@link SessionCollections#clusterMark} in its place.
    */
-  record Decoded(MapSession values, long revision) {}
+  record Decoded(MapSession values, long revision) {
+    long clusterMark() {
+      return revision;
+    }
+  }
 
   private record OfClass(
       Class<?> serialClass, long arrayLength, long depth, long references, long streamBytes)

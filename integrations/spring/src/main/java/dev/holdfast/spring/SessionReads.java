@@ -62,7 +62,7 @@ record SessionReads(
     boolean isOfOtherCluster =
         found.owner().equals(SessionCollections.REALM)
             && SessionLogins.allOf(values).findAny().isPresent()
-            && decoded.revision() != collections.clusterMark();
+            && decoded.clusterMark() != collections.clusterMark();
     if (isOfOtherCluster || !confirmLogins(values, found)) {
       return null;
     }
