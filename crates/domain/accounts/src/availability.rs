@@ -27,8 +27,8 @@ pub enum Availability {
     },
 }
 
-/// Whether an account can take the identifier `typed`, of which `named` is the canonical form, when
-/// the log clock shows `log_clock`.
+/// Whether an account can take the identifier `typed` at log time `log_clock`. `named` is its
+/// canonical form.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -47,8 +47,8 @@ pub fn availability<V: View>(
             ClaimState::Held { verified } => {
                 let owner = view.account(&claim.owner)?.map(|row| row.value);
                 let mut listed = owner.iter().flat_map(|owner| &owner.identifiers);
-                // The claim may be on an older form. Older rules misread some phone numbers, so its
-                // owner may have another number.
+                // The claim may be on an older canonical form. Older rules misread some phone
+                // numbers, so the claim's owner may actually have a different number.
                 if listed
                     .any(|listed| listed.canonical.text == form.text && is_same(listed, named, &realm.config))
                 {
@@ -70,7 +70,7 @@ pub fn availability<V: View>(
     Ok(Availability::Free)
 }
 
-/// The canonical forms of an identifier under which a quarantine applies to it.
+/// The canonical forms of an identifier that must be checked for a quarantine.
 pub(crate) fn resting_forms(
     typed: &IdentifierRef,
     named: &CanonicalIdentifier,

@@ -36,7 +36,7 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct Named<'a> {
     pub(crate) canonical: CanonicalIdentifier,
-    /// As typed.
+    /// The value as the caller typed it.
     pub(crate) value: &'a str,
     /// If set, only the canonical form decides whether a stored phone number is this one. Otherwise
     /// the same spelling is enough, because the realm's default region may have changed since the
@@ -346,7 +346,7 @@ impl<'a> Check<'a> {
     fn display_name(&mut self, name: &str) {
         let field = "account.display_name";
         self.at_most(field, name.len(), DISPLAY_NAME_BYTES_MAX, "bytes");
-        // Counted as a reader does: a letter with its marks is one character, and so is an emoji.
+        // Counts grapheme clusters: a letter with its marks is one character, and so is an emoji.
         self.at_most(
             field,
             name.graphemes(true).count(),
@@ -502,9 +502,8 @@ fn of_kind(kind: IdentifierKind, what: &str) -> String {
     format!("{what} ({})", kind.name())
 }
 
-/// Whether the request has only a phone number as typed, and no flags. If it replaces a number with
-/// the same spelling, its only purpose can be that the realm's current rules read the spelling
-/// again.
+/// Whether the new identifier is a bare phone number, without flags. Replacing a number by the same
+/// spelling then means that it should be parsed again under the realm's current rules.
 fn is_only_typed(new: &NewIdentifier) -> bool {
     new.kind == IdentifierKind::Phone
         && new.primary.is_none()

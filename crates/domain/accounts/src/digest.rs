@@ -31,7 +31,7 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.text("holdfast request digest 1");
     hash.number(u64::from(request.realm.0));
     hash.text(request.account.as_str());
-    // A retry may pass a node of 0.6.0, which drops `kept_session` and `end_sessions` from
+    // A retry may go through a node of 0.6.0, which drops `kept_session` and `end_sessions` from
     // AddCredential.
     let adds = matches!(request.operation, Operation::AddCredential { .. });
     let kept = request.operation.kept_session();
@@ -44,8 +44,8 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     *blake3::keyed_hash(&realm.slot_key, &hash.0).as_bytes()
 }
 
-/// The bytes to hash. They are collected first, because most parts have only a few bytes, and each
-/// call of the hash function costs more than these.
+/// The bytes to hash. They are buffered, because most parts are only a few bytes long, and the
+/// overhead of a hasher call for each would dominate.
 struct Hash(Vec<u8>);
 
 impl Hash {
@@ -85,7 +85,7 @@ impl Hash {
                 self.account(account);
                 self.past(past);
             }
-            // The credential has the id of the request, which the digest leaves out.
+            // The credential's id is derived from the request id, which the digest leaves out.
             Operation::AddCredential { new, etag, .. } => {
                 self.condition(etag.as_deref());
                 self.tag(9);
@@ -125,8 +125,8 @@ impl Hash {
         self.option(etag, Self::text);
     }
 
-    /// An etag that earlier releases did not have. It precedes the tag of its operation, and only
-    /// if it is set. So earlier requests keep their digests.
+    /// Hashes an etag that earlier releases did not support. It precedes the operation's tag, and
+    /// is hashed only if set, so earlier requests keep their digests.
     fn condition(&mut self, etag: Option<&str>) {
         if etag.is_some() {
             self.with_etag(80, etag);

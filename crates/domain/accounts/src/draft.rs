@@ -61,7 +61,7 @@ pub(crate) struct Effect {
     pub(crate) about: Option<IdentifierKind>,
     /// What a transaction did with items.
     pub(crate) items: Option<ItemsDone>,
-    /// The outcome, if a part of the request was left out. The rest takes effect.
+    /// Set if part of the request was refused. The rest still takes effect.
     pub(crate) refusal: Option<Refusal>,
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct Draft<'a, V: View> {
     rights: BTreeSet<Right>,
     growth: BTreeMap<Payer, Usage>,
     erasures: Vec<Erasure>,
-    /// The accounts whose sessions end, whatever their records show.
+    /// The accounts whose sessions the plan ends explicitly, whatever changes in their records.
     sessions_ended: BTreeSet<AccountId>,
     pub(crate) working_set: WorkingSet,
     /// See [`Plan::protective_bytes`].
@@ -162,12 +162,12 @@ impl<'a, V: View> Draft<'a, V> {
         }
     }
 
-    /// A row as it is stored, or `None`. The plan depends on it from now on.
+    /// Reads a stored row, or `None`, and adds a guard for it to the plan.
     pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> Result<Option<K::Value>, Stop<V::Error>> {
         self.read::<K>(key).map_err(Stop::View)
     }
 
-    /// Like [`Self::find`], for the kinds whose rows are absent while they are empty.
+    /// Like [`Self::find`], but an absent row yields the default (empty) value.
     pub(crate) fn as_stored<K: Kind<Value: Default>>(
         &mut self,
         key: &K::Key,
@@ -175,7 +175,7 @@ impl<'a, V: View> Draft<'a, V> {
         Ok(self.find::<K>(key)?.unwrap_or_default())
     }
 
-    /// Such a row as the plan leaves it so far.
+    /// Like `as_stored`, but includes the plan's pending writes.
     pub(crate) fn as_planned<K: Kind<Value: Default>>(
         &mut self,
         key: &K::Key,
@@ -232,7 +232,8 @@ impl<'a, V: View> Draft<'a, V> {
         Ok(row.map(|row| row.value))
     }
 
-    /// Reads another account without a guard, only to see which identifier its claim belongs to.
+    /// Reads another account without a guard, only to see which of its identifiers a claim belongs
+    /// to.
     pub(crate) fn look_at_account(&self, id: &AccountId) -> Result<Option<Account>, Stop<V::Error>> {
         let row = self.view.account(id).map_err(Stop::View)?;
         Ok(row.map(|row| row.value))
@@ -298,7 +299,8 @@ impl<'a, V: View> Draft<'a, V> {
         u64::from(limit)
     }
 
-    /// The rows beside this account that the plan writes or deletes, by their names in events.
+    /// The account's auxiliary rows that the plan writes or deletes, by their field names in
+    /// events.
     pub(crate) fn written_beside(&self, account: &AccountId) -> Vec<&'static str> {
         let name = |(key, _): &(RowKey, _)| match key {
             RowKey::Credentials(of) if of == account => Some("credentials"),
@@ -308,22 +310,23 @@ impl<'a, V: View> Draft<'a, V> {
         self.writes.iter().filter_map(name).collect()
     }
 
-    /// Whether the plan may have the rows of this feature.
+    /// Whether the cluster's feature level allows this feature.
     pub(crate) fn has(&self, feature: Feature) -> bool {
         feature.is_in(self.view.feature_level())
     }
 
-    /// Whether earlier backups may have secrets that the state knows nothing of.
+    /// Whether the cluster has ever discarded secrets after losing a root key. Earlier backups may
+    /// then contain secrets that the current state has no record of.
     pub(crate) fn has_given_up_secrets(&self) -> Result<bool, Stop<V::Error>> {
         self.view.has_given_up_secrets().map_err(Stop::View)
     }
 
-    /// Notes that the plan has an effect that needs this right.
+    /// Records that the caller needs this right for the plan.
     pub(crate) fn need(&mut self, right: Right) {
         self.rights.insert(right);
     }
 
-    /// Notes that the plan changes what is stored. Earlier releases do not count that.
+    /// Records a change in storage usage, if the feature level tracks usage.
     pub(crate) fn grow(&mut self, payer: Payer, by: Usage) {
         if self.has(Feature::Usage) {
             let sum = self.growth.entry(payer).or_default();
@@ -331,7 +334,7 @@ impl<'a, V: View> Draft<'a, V> {
         }
     }
 
-    /// Adds an entry for the ledger of erasures.
+    /// Adds an entry to the erasure ledger.
     pub(crate) fn note(&mut self, erasure: Erasure) {
         self.erasures.push(erasure);
     }

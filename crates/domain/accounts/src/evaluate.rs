@@ -141,8 +141,8 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
     }?;
     crate::items::require_session(draft, &effect.after.id)?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
-    // even if its record is too large. Nor may that drop a restored hold, or a restriction that
-    // Holdfast sets.
+    // even if its record is too large. Restored holds and restrictions that Holdfast sets are
+    // exempt, too.
     let is_exempt = matches!(
         request.operation,
         Operation::RecordLogin(_)
@@ -161,7 +161,7 @@ fn run_operation<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Er
 /// The outcome, an event for each change, and the request's account after the operation.
 type Completed = (Outcome, Vec<ChangeEvent>, Option<Account>);
 
-/// Writes the accounts that the operation changed, and what follows from the changes.
+/// Writes the accounts that the operation changed, and the side effects of those changes.
 fn complete<V: View>(draft: &mut Draft<'_, V>, effect: Effect) -> Result<Completed, Stop<V::Error>> {
     settle::credentials(draft, &effect)?;
     let request = draft.request;
@@ -227,7 +227,7 @@ fn write_accounts<V: View>(
     Ok(events)
 }
 
-/// Writes the accounts that change besides the request's, and returns their events.
+/// Writes the other accounts that the request changes, and returns their events.
 fn write_others<V: View>(draft: &mut Draft<'_, V>) -> Result<Vec<ChangeEvent>, Stop<V::Error>> {
     let account = &draft.request.account;
     let mut events = Vec::new();
@@ -316,7 +316,8 @@ pub(crate) fn check_limits(
 /// Rejects a request id that was created before the request window or in the future. Request
 /// records are deleted after the window, so an older request might run a second time. The record of
 /// an id from the future would be kept for too long. The window is measured in log time, which all
-/// replicas share. While that time is in doubt, it covers both times that may be true.
+/// replicas share. While the log clock is unconfirmed, the window covers both the earliest and the
+/// latest possible time.
 fn check_birth(id: RequestId, ctx: &Context<'_>) -> Result<(), Rejection> {
     let oldest = ctx.sure_time().minus(ctx.realm.config.request_window_ms);
     let latest = ctx.now.plus(ctx.doubt.ignored_ms + CLOCK_SKEW_MS_MAX);

@@ -5,7 +5,8 @@ use holdfast_types::{
     Account, AccountId, Actor, Caller, Identifier, IdentifierKind, ItemPlace, RequestId, Stamp,
 };
 
-/// The field of a change that only ends sessions. Other changes that end them do not name it.
+/// The field name in the event of a change that only ends sessions. Other changes that end sessions
+/// do not list it.
 pub const SESSIONS_FIELD: &str = "sessions";
 
 /// One change of one account.
@@ -34,7 +35,7 @@ pub struct ChangeEvent {
     pub previous: Option<Stamp>,
     /// The other account of a merge.
     pub other_account: Option<AccountId>,
-    /// The items that changed. For such an event, `previous` leads to the one before of this kind.
+    /// The items that changed. In an item event, `previous` points to the previous item event.
     pub items: Vec<ItemChange>,
 }
 
@@ -43,7 +44,7 @@ pub struct ChangeEvent {
 pub struct ItemChange {
     /// The item. An empty key stands for all items of the collection.
     pub place: ItemPlace,
-    /// Whether it is gone. Otherwise it was written.
+    /// Whether the item was deleted, rather than written.
     pub deleted: bool,
 }
 
@@ -81,7 +82,8 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Whether two accounts change together, so that each change names the other account.
+    /// Whether this kind of change involves two accounts, so that each event names the other
+    /// account.
     pub(crate) fn is_of_two(self) -> bool {
         matches!(self, ChangeKind::Merged | ChangeKind::MergeUndone)
     }

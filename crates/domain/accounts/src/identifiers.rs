@@ -156,7 +156,7 @@ impl List {
         Ok(identifiers)
     }
 
-    /// What an account keeps after it has lost identifiers to another one, which takes over their
+    /// The identifiers that remain after another account has taken some, together with their
     /// claims.
     pub(crate) fn into_kept(mut self) -> Vec<Identifier> {
         self.choose_primaries();
@@ -222,8 +222,8 @@ impl List {
 }
 
 impl Named<'_> {
-    /// Whether the request means the stored identifier. The stored spelling always means it, even
-    /// if today's rules read that spelling differently.
+    /// Whether the request refers to the stored identifier. The stored spelling always matches,
+    /// even if the current rules normalise it differently.
     fn is(&self, stored: &Identifier) -> bool {
         self.is_spelt_like(stored) || is_same(stored, &self.canonical, self.config)
     }
@@ -296,9 +296,9 @@ fn take<V: View>(
     Ok(())
 }
 
-/// Whether the request's account may take the identifier of this claim. A person who returns has
-/// just proved control of it, so no quarantine applies, unless that would get around a restriction
-/// or a hold of the former owner. In a mirror, the source has decided.
+/// Whether the request's account may take the identifier of this claim. A returning user has just
+/// proved control of it, so no quarantine applies, unless that would bypass a restriction or a hold
+/// of the former owner. In a mirrored realm, the source database decides.
 fn is_free<V: View>(draft: &Draft<'_, V>, claim: &Claim) -> Result<bool, Stop<V::Error>> {
     if claim.free_for(&draft.request.account, draft.ctx.sure_time()) {
         return Ok(true);
@@ -394,8 +394,8 @@ fn has_other_owner<V: View>(
 }
 
 /// Records in the realm that it has identifiers in the forms of older rules, so that new claims and
-/// lookups check these forms from now on. Every plan depends on the realm's row, so one that was
-/// made before has no effect and is made again.
+/// lookups check these forms from now on. Every plan depends on the realm's row, so an earlier plan
+/// fails its guard and is evaluated again.
 fn record_old_forms<V: View>(draft: &mut Draft<'_, V>, taken: &[&Identifier]) {
     let realm = draft.ctx.realm;
     let oldest = taken.iter().map(|taken| taken.canonical.normalizer).min();

@@ -34,9 +34,9 @@
 //! - The deadlines of an account are computed from its record: its purge, the end of restrictions,
 //!   and the time until which a merge can be undone. An account with a legal hold has no deadline
 //!   for its purge.
-//! - Credentials and logins are rows of their own. They are deleted with the account's data.
-//! - Items are rows of their own, too. The account's inventory says which of them exist, so they
-//!   are deleted at once and removed later (`items`).
+//! - Credentials and logins are separate rows. They are deleted with the account's data.
+//! - Items are separate rows, too. The account's inventory determines which of them exist, so a
+//!   deletion takes effect at once, and the rows are removed later (`items`).
 //! - What a change means for secrets, codes, holds and the caller's rights is derived from what the
 //!   operation wrote (`settle`), so no operation can forget it.
 //! - A request id has at most one effect. A second request with the same id gets the recorded

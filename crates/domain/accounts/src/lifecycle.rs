@@ -1,4 +1,4 @@
-//! The requests about an account's lifecycle: restrictions one by one, legal holds, a purge without
+//! The requests about an account's lifecycle: individual restrictions, legal holds, a purge without
 //! a grace period, and merges.
 
 use holdfast_types::{AccountId, Millis, Secret};
@@ -15,8 +15,8 @@ pub enum Lifecycle {
         /// If set, the etag that the account must have.
         etag: Option<String>,
     },
-    /// Removes the restrictions whose time is over. Holdfast sends this when a deadline is due,
-    /// without a request id.
+    /// Removes expired restrictions. Holdfast sends this when a deadline is due, without a request
+    /// id.
     EndRestrictions {
         /// The deadline that is due.
         deadline: Millis,
@@ -28,12 +28,12 @@ pub enum Lifecycle {
     },
     /// Keeps the account from being purged. A second hold for the same case replaces the first.
     PlaceLegalHold {
-        /// The case.
+        /// The case reference.
         case_reference: String,
     },
     /// Ends a legal hold.
     LiftLegalHold {
-        /// The case.
+        /// The case reference.
         case_reference: String,
     },
     /// Purges the account at once, whatever its state. The request must have a reason.
@@ -45,8 +45,8 @@ pub enum Lifecycle {
     MergeAccount {
         /// The account that is merged into this one.
         merged: AccountId,
-        /// Random bytes for the purpose keys that the survivor needs. They are no part of the
-        /// request's identity. Without them, it gets no new keys.
+        /// Random seed for the purpose keys that the survivor needs. It is not part of the request
+        /// digest. Without it, the survivor gets no new keys.
         key_seed: Option<Secret<[u8; 32]>>,
     },
     /// Separates this account from the one that it was merged into.
@@ -64,7 +64,7 @@ pub enum Lifecycle {
 pub struct NewRestriction {
     /// Its code, `[a-z][a-z0-9_]{0,62}`.
     pub code: String,
-    /// When it ends by itself. `None`: only when it is removed.
+    /// When it expires. `None`: it lasts until it is removed.
     pub end: Option<RestrictionEnd>,
     /// The case that it belongs to, or empty.
     pub case_reference: String,
@@ -72,7 +72,7 @@ pub struct NewRestriction {
     pub etag: Option<String>,
 }
 
-/// When a restriction ends by itself.
+/// When a restriction expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestrictionEnd {
     /// At this time.
@@ -84,7 +84,7 @@ pub enum RestrictionEnd {
 /// The terms of a restriction that is set with other fields of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RestrictionTerms {
-    /// When it ends by itself. `None`: only when it is removed.
+    /// When it expires. `None`: it lasts until it is removed.
     pub expire_time: Option<Millis>,
     /// The case that it belongs to, or empty.
     pub case_reference: String,

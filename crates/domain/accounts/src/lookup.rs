@@ -192,8 +192,8 @@ pub fn read_account<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>
     found.map(|found| note_survivor(view, found.value)).transpose()
 }
 
-/// The record of a merged account may name a time until which the merge can be undone, although the
-/// survivor was purged or merged since, and the data for that is gone. This removes such a time.
+/// Clears the undo deadline of a merged account if the merge can no longer be undone, because the
+/// survivor has since been purged or merged.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -209,8 +209,9 @@ pub fn note_survivor<V: View>(view: &V, mut account: Account) -> Result<Account,
     Ok(account)
 }
 
-/// The account that this one is a part of now: itself, or its last survivor. It may lack its
-/// personal data. `None`: one of them does not exist, or imported merges form a circle.
+/// Follows merges to the final survivor, which is the account itself if it is not merged. The
+/// result may lack its personal data. `None`: an account in the chain does not exist, or imported
+/// merges form a cycle.
 ///
 /// # Errors
 /// If a row cannot be read.

@@ -1,18 +1,19 @@
-//! The data with which the merge of an account into another one, the *survivor*, can be undone.
+//! The data needed to undo the merge of an account into another one, the *survivor*.
 
 use std::collections::BTreeSet;
 
 use holdfast_types::{Account, Credential, CredentialId, LoginActivity, Restriction};
 
-/// What the survivor has not taken over from the merged account, and a list of what it has.
+/// The undo data of a merge: the data that the survivor did not take over, and a list of the data
+/// that it did.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Remains {
-    /// The account as it was, without the attributes and restrictions that moved to the survivor.
-    /// Its identifiers are those that it had: all of them moved.
+    /// The merged account as it was, without the attributes and restrictions that moved to the
+    /// survivor. It still lists its identifiers, although all of them moved.
     pub account: Account,
     /// Its credentials, without those that moved.
     pub credentials: Vec<Credential>,
-    /// The logins to it.
+    /// Its login activity.
     pub activity: LoginActivity,
     /// What moved to the survivor, apart from the identifiers.
     pub moved: Moved,
@@ -25,8 +26,8 @@ pub struct Moved {
     pub attributes: BTreeSet<String>,
     /// The codes of restrictions.
     pub restrictions: BTreeSet<String>,
-    /// The survivor's restrictions as this merge and later ones have left them. Releases 0.3.0 and
-    /// 0.4.0 noted only those that moved, and 0.2.0 none.
+    /// The survivor's restrictions after this merge and later ones. Releases 0.3.0 and 0.4.0
+    /// recorded only those that moved, and 0.2.0 none.
     pub restrictions_as_moved: Vec<Restriction>,
     /// The ids of credentials.
     pub credentials: BTreeSet<CredentialId>,

@@ -1,7 +1,7 @@
-//! Decides what may change while another database takes the writes.
+//! Decides which requests are allowed while the realm mirrors another database that is the primary.
 //!
-//! Every plan depends on its realm's row, so this holds in the order of the log: once the mirror
-//! has changed, no earlier request takes effect by the old rule.
+//! Every plan has a guard on its realm's row, so the check holds in log order: once the mirror
+//! setting has changed, no request that was checked against the old setting takes effect.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{RealmConfig, Refusal, Rejection};
@@ -31,15 +31,16 @@ pub(crate) fn admit<E>(config: &RealmConfig, request: &Request) -> Result<(), St
             | Lifecycle::PurgeNow { .. },
         ) => true,
         Operation::Privacy(Privacy::Retain | Privacy::ExpireAttributes) => false,
-        // Deadlines, and what a restore repeats.
+        // Internal operations are allowed: deadlines, and the changes that a restore re-applies.
         _ => request.request_id.is_none(),
     };
     if is_allowed {
         return Ok(());
     }
     reached!("mirror.refused");
-    // A service now writes to the other database. The refusal is recorded, so that a late copy of
-    // its request has no effect after the switch. An import only ends, and can be resumed.
+    // Services now write to the other database. The refusal is recorded, so that a delayed
+    // duplicate of the request has no effect after the cutover. An import is only rejected, so that
+    // it can be resumed.
     Err(match request.operation.imports() {
         true => Rejection::NotTheMirror.into(),
         false => Refusal::RealmMirrored.into(),

@@ -18,18 +18,19 @@ pub struct Context<'a> {
     /// The log clock: the time that the log has reached. All replicas agree on it, so it decides
     /// what has expired and is hidden.
     pub log_clock: Millis,
-    /// How far that time is in doubt.
+    /// How far the log clock may be wrong.
     pub doubt: ClockDoubt,
 }
 
 impl Context<'_> {
-    /// The time that has certainly passed. It decides all that cannot be undone, such as a purge or
-    /// the end of a quarantine.
+    /// The time that has certainly passed, even if the log clock is ahead. It governs irreversible
+    /// actions, such as a purge or the end of a quarantine.
     pub fn sure_time(&self) -> Millis {
         self.log_clock.minus(self.doubt.unconfirmed_ms)
     }
 
-    /// The mark for a lifetime that begins now, if this time may have to be corrected.
+    /// The stamp to store with a lifetime that starts now, if the log clock is unconfirmed and may
+    /// be corrected later.
     pub(crate) fn doubted_stamp(&self) -> Option<Stamp> {
         (self.doubt.unconfirmed_ms > 0).then(|| self.doubt.era.at(self.now))
     }
@@ -55,16 +56,17 @@ pub struct Plan {
     pub request_birth: Option<Millis>,
     /// The rights that the caller needs for this plan, whichever method it has called.
     pub rights: BTreeSet<Right>,
-    /// By how much the plan changes what is stored. All plans add to the same few rows, so these
-    /// are neither among its guards nor among its writes.
+    /// The plan's change in storage usage. All plans add to the same few counter rows, so these
+    /// rows are in neither its guards nor its writes.
     pub growth: BTreeMap<Payer, Usage>,
-    /// The part of the realm's growth that bans and verifications take. No share refuses that.
+    /// The part of the realm's growth that comes from restrictions and verifications. Quotas never
+    /// refuse it.
     pub protective_bytes: i64,
-    /// Its entries for the ledger of erasures. The sequencer numbers them.
+    /// The plan's entries for the erasure ledger. The sequencer numbers them.
     pub erasures: Vec<Erasure>,
-    /// The plan is wrong once the log clock has reached this time, because an item expires then.
+    /// The plan is invalid once the log clock reaches this time, because an item expires then.
     pub valid_until: Option<Millis>,
-    /// The items that the request takes, in its order.
+    /// The items that the request takes (reads and deletes), in request order.
     pub taken: Vec<(ItemKey, Item)>,
     /// How many credentials of an import's item are left out, because the account has newer ones.
     pub credentials_ignored: u32,

@@ -21,14 +21,14 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
 }
 
 fn of_collection((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
-    let (field, why) = of_sessions(rules).or_else(|| of_realm(rules))?;
+    let (field, why) = of_sessions(rules).or_else(|| realm_owned_violation(rules))?;
     Some(FieldViolation::new(
         format!("realm.config.collections[\"{name}\"].{field}"),
         why,
     ))
 }
 
-/// What is wrong with a collection of sessions.
+/// The invalid field of a session collection and the reason, if any.
 fn of_sessions(rules: &Collection) -> Option<(&'static str, &'static str)> {
     let SessionRules {
         lifetime_max_ms,
@@ -60,8 +60,8 @@ fn of_sessions(rules: &Collection) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// What is wrong with a collection of the realm.
-fn of_realm(rules: &Collection) -> Option<(&'static str, &'static str)> {
+/// The invalid field of a collection that the realm owns and the reason, if any.
+fn realm_owned_violation(rules: &Collection) -> Option<(&'static str, &'static str)> {
     const LIFETIME: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
         items; if none is about a person, declare `no_personal_data` instead";
     Some(match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {

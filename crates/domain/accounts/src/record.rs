@@ -69,7 +69,7 @@ pub enum Outcome {
         account: AccountId,
         /// The account's revision after the request.
         revision: u64,
-        /// What became of its items.
+        /// The result of its item steps.
         items: ItemsDone,
     },
     /// The request was refused. A retry with the same id is refused again.
@@ -84,19 +84,21 @@ pub enum Outcome {
 /// What a transaction did with items.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ItemsDone {
-    /// The revision of the inventory after it, which is the etag of the items that it wrote.
+    /// The inventory's revision after the transaction, which is the etag of the items that it
+    /// wrote.
     pub revision: u64,
-    /// When the last item expires that it has written or taken.
+    /// The expiry of the last item that the transaction wrote or took.
     pub expire_time: Option<Millis>,
-    /// The value of the counter that it has added to, the revision of the item that it has taken,
-    /// or how many sessions it has ended by their ID.
+    /// Depending on the action: the counter's new value, the revision of the taken item, or the
+    /// number of sessions ended by ID.
     pub number: i64,
-    /// The sums of the increments among its `writes`, in the order of the request.
+    /// The new counter values after the increments in `writes`, in request order.
     pub counters: Vec<i64>,
     /// The results of its parts, if it has any.
     pub parts: Vec<PartDone>,
-    /// Whether it has items of the realm, and its events name all that it has written. Many
-    /// requests write such items in one log entry, so an undo could not tell that from the rows.
+    /// Whether the transaction involves items of the realm, and all its writes appear in change
+    /// events. Many requests write such items in one log entry, so an undo could not infer this
+    /// from the rows.
     pub is_all_announced: bool,
 }
 

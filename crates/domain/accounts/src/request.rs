@@ -33,8 +33,9 @@ pub struct Request {
     pub actor: Actor,
     /// The caller's idempotency key. `None` only for operations that Holdfast starts by itself.
     pub request_id: Option<RequestId>,
-    /// The account: chosen by the caller, or derived from the request ([`AccountId::derive`]).
-    /// A transaction with parts or by key has an id that only places the request's record.
+    /// The account: chosen by the caller, or derived from the request ([`AccountId::derive`]). A
+    /// transaction with parts or by key has a placeholder id, which only determines where the
+    /// request record is stored.
     pub account: AccountId,
     /// What to do with the account.
     pub operation: Operation,
@@ -51,7 +52,7 @@ pub enum Operation {
         mode: ImportMode,
         /// The new content of the account.
         account: NewAccount,
-        /// What else it asks of an existing account.
+        /// Further conditions and changes for an existing account.
         edit: ImportEdit,
     },
     /// One item of an import that restores accounts. Here a UUID in another spelling is another id,
@@ -118,7 +119,7 @@ pub enum Operation {
     Identifier(IdentifierOperation),
     /// Changes whether the account may be used, must be kept, or is deleted.
     Lifecycle(Lifecycle),
-    /// Changes items, and perhaps the account.
+    /// Changes items, and optionally the account.
     Transact(Transaction),
     /// Removes or moves some items. Holdfast sends this without a request id.
     Tidy(Tidy),
@@ -132,7 +133,7 @@ pub enum Operation {
         /// The deadline that is due.
         deadline: Millis,
     },
-    /// Records consent, applies retention, or repeats an erasure.
+    /// Records consent, applies retention, or re-applies an erasure.
     Privacy(Privacy),
 }
 
@@ -149,7 +150,7 @@ impl Operation {
         )
     }
 
-    /// The items that it names. Its caller needs the roles of their collections.
+    /// The operation's transaction on items, if any. The caller needs the roles of its collections.
     pub fn transaction(&self) -> Option<&Transaction> {
         match self {
             Operation::Transact(transaction) => Some(transaction),
@@ -158,7 +159,7 @@ impl Operation {
         }
     }
 
-    /// The one session of its account that it does not end.
+    /// The session that stays valid when the operation ends the account's other sessions.
     pub fn kept_session(&self) -> Option<&KeptSession> {
         match self {
             Operation::ReplaceCredential(ReplaceCredential { kept_session, .. })
@@ -169,16 +170,17 @@ impl Operation {
         }
     }
 
-    /// The session without which it is refused.
+    /// The session that must be valid, or the operation is refused.
     pub fn required_session(&self) -> Option<&ItemPlace> {
-        // If it was rotated just now, the person who asks would be logged out with the others.
+        // `EndSessions` always requires its kept session. If that was just rotated, the user would
+        // otherwise be logged out with the other sessions.
         let is_always = matches!(self, Operation::Lifecycle(Lifecycle::EndSessions { .. }));
         let kept = self.kept_session().filter(|kept| kept.is_required || is_always);
         kept.map(|kept| &kept.place)
     }
 
-    /// Whether the operation is refused if it makes a realm store more than its share. Logins
-    /// without a session, deletions and measures against an account never are.
+    /// Whether the operation is refused if it would exceed the realm's storage quota. Logins
+    /// without a session, deletions and restrictions never are.
     pub fn adds_data(&self) -> bool {
         match self {
             Operation::Transact(transaction) => transaction.adds_data(),
@@ -188,8 +190,8 @@ impl Operation {
         }
     }
 
-    /// Whether Holdfast decides on its changes by itself, so that they show no use of the account.
-    /// A failed login changes the account only to lock it.
+    /// Whether Holdfast initiates the operation's changes, so that they do not count as account
+    /// activity. A failed login changes the account only to lock it.
     pub(crate) fn is_upkeep(&self) -> bool {
         matches!(
             self,
@@ -236,18 +238,20 @@ impl Operation {
         )
     }
 
-    /// Whether it only compares. It then writes nothing, not even a record of itself.
+    /// Whether the operation only compares. It then writes nothing, not even a request record.
     pub(crate) fn compares(&self) -> bool {
         matches!(self, Operation::Mirror(Mirroring { generation: None, .. }))
     }
 
-    /// Whether it slides a session. That is idempotent, so it needs no record of itself.
+    /// Whether the operation slides (extends) a session. That is idempotent, so it needs no request
+    /// record.
     pub fn slides(&self) -> bool {
         let is_slide = |step: &ItemStep| matches!(step.action, ItemAction::Session(SessionAction::Slide(_)));
         matches!(self, Operation::Transact(transaction) if transaction.steps.iter().any(is_slide))
     }
 
-    /// Whether it mirrors, compares, or brings the secrets of an export.
+    /// Whether the operation is part of a migration: it mirrors, compares, or imports exported
+    /// secrets.
     pub fn moves(&self) -> bool {
         match self {
             Operation::Import { account, .. } | Operation::Restore { account, .. } => {
@@ -257,7 +261,7 @@ impl Operation {
         }
     }
 
-    /// The secrets of an export that it brings.
+    /// The exported secrets that the operation imports.
     pub fn secrets_mut(&mut self) -> Option<&mut NewSecrets> {
         match self {
             Operation::Import { account, .. } | Operation::Restore { account, .. } => {
@@ -290,11 +294,11 @@ pub enum ImportMode {
     Patch,
     /// Each item is an [`Operation::Mirror`].
     Mirror,
-    /// The same, without a generation.
+    /// Like `Mirror`, but only compares, and so needs no generation.
     Compare,
 }
 
-/// The parts of an import's item that only an existing account can meet.
+/// The parts of an import item that apply only to an existing account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImportEdit {
     /// If set, the account must exist and have this etag.
@@ -496,7 +500,7 @@ pub enum IdentifierChange {
 pub struct NewCredential {
     /// The name by which its owner knows it, or empty.
     pub display_name: String,
-    /// What a login is compared with. Recovery codes are unused.
+    /// The value that logins are verified against. Recovery codes start unused.
     pub value: CredentialValue,
 }
 
@@ -528,9 +532,9 @@ pub struct Login {
     pub time: Option<Millis>,
     /// The credential that this login uses up. If it was used before, the request is refused.
     pub used: Option<UsedCredential>,
-    /// A password that it has needed beside that.
+    /// A password that the login needed in addition to `used`.
     pub password: Option<UsedCredential>,
-    /// What is stored if it has succeeded. The account must then be active.
+    /// The session to store if the login succeeded. The account must then be active.
     pub session: Option<Box<Transaction>>,
 }
 
@@ -541,11 +545,11 @@ pub struct UsedCredential {
     pub id: CredentialId,
     /// If set, the etag that the credential must have.
     pub etag: Option<String>,
-    /// What the login has used of it.
+    /// What the login has consumed.
     pub what: Use,
 }
 
-/// What a login uses up, so that it cannot be repeated.
+/// What a login consumes, so that it cannot be replayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Use {
     /// Nothing: a password can be used again.

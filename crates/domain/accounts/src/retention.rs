@@ -1,9 +1,9 @@
-//! What a realm's rules for retention do to an account. A dry run and the change itself decide
-//! with the same functions.
+//! Applies a realm's retention rules to an account. A dry run and the real change use the same
+//! functions.
 //!
-//! The stamps of an account's rows say when it was last used. Its update time does not, because an
-//! import may set that to the past. When Holdfast changes a row by itself, it notes the time that
-//! the row had before. So the changes of callers cost nothing more.
+//! An account's last use comes from the stamps of its rows, not from its update time, which an
+//! import may backdate. When Holdfast changes a row on its own, it records the row's previous time.
+//! So callers' writes have no extra cost.
 
 use holdfast_types::{Account, AccountState, Feature, Idle, LoginActivity, Millis, Retention, Stamp};
 
@@ -11,7 +11,7 @@ use crate::draft::{Draft, Stop};
 use crate::operation::LOCKED_OUT;
 use crate::{ChangeKind, Row, RowKey, Versioned, View, kind};
 
-/// What is due for an account.
+/// What the retention rules would delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expired {
     /// The account, which was last active at this time.
@@ -65,10 +65,10 @@ pub(crate) fn is_inactive<V: View>(
     Ok(last_use(account, own, &activity).max(items.last_use(of_items)) <= limit)
 }
 
-/// The account is deleted if it was not used after this time. `None`: it stays in any case.
+/// The account is deleted if it was not used after this time. `None`: it is exempt.
 fn inactive_until(rules: &Retention, account: &Account, sure_time: Millis) -> Option<Millis> {
     let limit = Millis(sure_time.0.checked_sub(rules.inactive_ms?)?);
-    // The deletion of a suspended account would end its ban.
+    // Deleting a suspended account would lift its restriction.
     let is_exempt = account.state() != AccountState::Active || !account.legal_holds.is_empty();
     (!is_exempt && account.create_time <= limit).then_some(limit)
 }
@@ -87,7 +87,7 @@ pub fn expired_attributes(rules: &Retention, account: &Account, sure_time: Milli
     names.map(|(name, _)| name.clone()).collect()
 }
 
-/// The last login, or change by a caller. `stamp` is that of the account's row.
+/// The time of the last login or change by a caller. `stamp` is the stamp of the account's row.
 fn last_use(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
     let login = activity.last_success.as_ref().map(|login| login.time);
     last_change(account, stamp, activity).max(login.unwrap_or_default())
@@ -98,7 +98,7 @@ fn last_change(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Mil
     idle.map_or(stamp.millis(), |idle| idle.since)
 }
 
-/// Keeps a change from counting as a use of the account, unless a caller has asked for it.
+/// Records that a change does not count as account activity, unless a caller requested it.
 pub(crate) fn note_change<V: View>(
     draft: &mut Draft<'_, V>,
     change: ChangeKind,
@@ -106,8 +106,8 @@ pub(crate) fn note_change<V: View>(
     after: &Account,
 ) -> Result<(), Stop<V::Error>> {
     let is_upkeep = draft.request.operation.is_upkeep() || change == ChangeKind::IdentifierDisplaced;
-    // A banned person could not log in, so the time starts anew when a ban ends. Anyone can cause a
-    // lock after failed logins, so its end does not count.
+    // A restricted user could not log in, so the idle time restarts when a restriction ends. Anyone
+    // can trigger a lockout with failed logins, so the end of a lockout does not count.
     let bans = |account: &Account| {
         account
             .restrictions

@@ -40,7 +40,7 @@ macro_rules! rows {
         }
 
         impl RowKey {
-            /// The rows that an account can have beside its own, and that a purge deletes.
+            /// The keys of an account's auxiliary rows, which a purge deletes.
             pub fn beside(account: &AccountId) -> impl Iterator<Item = RowKey> + use<> {
                 [$(RowKey::$beside(account.clone())),*].into_iter()
             }
@@ -128,13 +128,13 @@ rows! {
         Realm: RealmNumber => Box<Realm>;
         /// A revision of an account that a legal hold keeps.
         Held: HeldKey => Account;
-        /// What an account knows of its items. It outlives a purge until they are removed.
+        /// The metadata of an account's items. It outlives a purge until the items are removed.
         Inventory: AccountId => Inventory;
         /// An item.
         Item: ItemKey => Item;
         /// When an item of the realm expires, with the size of its value in whole KiB.
         Expiry: ExpiryKey => u64;
-        /// When expiry visits a session next.
+        /// When a session is next checked for expiry.
         SessionDue: SessionDueKey => ();
     }
 
@@ -147,10 +147,10 @@ rows! {
         VerificationCodes => Vec<VerificationCode>;
         /// The secrets that an account no longer has, oldest first.
         Retired => Vec<RetiredSecret>;
-        /// The data with which merges into an account can be undone: at least one merge, oldest
-        /// first. The merged accounts were those of the same person.
+        /// The undo data of the merges into an account: at least one, oldest first. The merged
+        /// accounts belong to the same person.
         Remains => Vec<Remains>;
-        /// The decisions of a person, at least one, and the purpose keys.
+        /// A person's consent decisions (at least one) and purpose keys.
         Consents => Consents;
     }
 }
@@ -202,7 +202,7 @@ pub struct DueKey {
 pub struct ItemKey {
     /// The account.
     pub account: AccountId,
-    /// The collection and the key there.
+    /// The collection and the key within it.
     pub place: ItemPlace,
 }
 
@@ -216,10 +216,10 @@ impl ItemKey {
     }
 }
 
-/// The key of an entry in the index of expiries.
+/// The key of an entry in the expiry index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ExpiryKey {
-    /// The time, in the era in which the entry was written.
+    /// The expiry time, in the clock era in which the entry was written.
     pub end: Stamp,
     /// The item of the realm.
     pub place: ItemPlace,
@@ -228,7 +228,7 @@ pub struct ExpiryKey {
 /// The key of a session's deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionDueKey {
-    /// When it passes, in the time that has certainly passed.
+    /// The deadline, which is compared with the sure time.
     pub deadline: Millis,
     /// The session.
     pub item: ItemKey,

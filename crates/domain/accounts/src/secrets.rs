@@ -1,4 +1,5 @@
-//! The secrets within credentials, and how far each is used up.
+//! The secrets within credentials, and their replay protection: counters, time steps and used
+//! codes.
 //!
 //! A set of recovery codes has many secrets, and any other credential has one. A passkey has no
 //! secret here, but its id stands for the private key.
@@ -39,13 +40,13 @@ pub(crate) fn secrets(credentials: &[Credential]) -> impl Iterator<Item = (Crede
     })
 }
 
-/// Whether two credentials have the same secrets, however far these are used up.
+/// Whether two credentials have the same secrets, ignoring their usage.
 pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -> bool {
     let secrets = |value| parts(value).into_iter().map(|(secret, _)| secret);
     one.kind() == other.kind() && secrets(one).eq(secrets(other))
 }
 
-/// What an account would remember of a credential's secrets.
+/// The entries that an account would store if this credential's secrets were retired.
 fn remembered(realm: &Realm, value: &CredentialValue) -> Vec<RetiredSecret> {
     // Fingerprints are stored, so these tags must not change.
     let tag: &[u8] = match value.kind() {
@@ -83,7 +84,7 @@ pub(crate) fn is_retired(realm: &Realm, value: &CredentialValue, retired: &[Reti
     !retired.is_empty() && remembered(realm, value).iter().all(is_among)
 }
 
-/// The highest use that is known of each secret, by its fingerprint.
+/// The highest known usage value of each secret, by fingerprint.
 pub(crate) fn highest_uses(known: impl Iterator<Item = RetiredSecret>) -> BTreeMap<[u8; 16], u64> {
     let mut highest = BTreeMap::new();
     for secret in known {
@@ -93,7 +94,7 @@ pub(crate) fn highest_uses(known: impl Iterator<Item = RetiredSecret>) -> BTreeM
     highest
 }
 
-/// Gives each secret its `highest` use, which has all their fingerprints.
+/// Sets each secret's usage to its value in `highest`, which must contain all their fingerprints.
 pub(crate) fn raise_use(realm: &Realm, credentials: &mut [Credential], highest: &BTreeMap<[u8; 16], u64>) {
     for credential in credentials {
         for (at, secret) in remembered(realm, &credential.value).into_iter().enumerate() {

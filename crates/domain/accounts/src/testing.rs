@@ -118,7 +118,7 @@ impl MemoryView {
         })
     }
 
-    /// The data with which merges can be undone, with the survivors.
+    /// The undo data of all merges, by survivor.
     pub fn merges(&self) -> impl Iterator<Item = (&AccountId, &[Remains])> {
         self.rows
             .iter()

@@ -1,5 +1,5 @@
-//! How evaluation reads rows. A view answers one question, [`View::row`], for every kind of row.
-//! The other methods give the answer its type.
+//! How evaluation reads rows. A view implements [`View::row`] for every kind of row. The other
+//! methods are typed wrappers.
 
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Feature, Stamp};
 
@@ -47,7 +47,7 @@ pub trait View {
         Ok(self.account(id)?.is_some())
     }
 
-    /// The account as far as its state depends on it. A view may leave out the personal data.
+    /// The account fields that determine its state. A view may leave out the personal data.
     fn standing(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, Self::Error> {
         self.account(id)
     }
@@ -62,7 +62,8 @@ pub trait View {
         Feature::Items.level()
     }
 
-    /// Whether the cluster has ever given up its secrets. Once that is true, it stays true.
+    /// Whether the cluster has ever discarded its secrets after losing a root key. Once true, it
+    /// stays true.
     fn has_given_up_secrets(&self) -> Result<bool, Self::Error> {
         Ok(false)
     }

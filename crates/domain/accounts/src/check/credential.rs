@@ -76,7 +76,7 @@ pub fn credential_faults<'c>(
     faults
 }
 
-/// What is wrong with the form of a credential.
+/// The violations in a credential's fields.
 fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Vec<FieldViolation> {
     let mut form = Form {
         path,
@@ -106,7 +106,7 @@ fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Ve
             for (at, code) in codes.iter().enumerate() {
                 let field = format!("{field}[{at}].hash");
                 form.hash(&field, &code.hash.0);
-                // Such a code could be used twice.
+                // A duplicate recovery code could be used twice.
                 form.require(seen.insert(&code.hash.0), &field, "occurs twice");
             }
         }
@@ -114,7 +114,7 @@ fn faults(path: &str, display_name: &str, value: Option<&CredentialValue>) -> Ve
     form.faults
 }
 
-/// Collects what is wrong with a credential.
+/// Collects the violations in a credential.
 struct Form<'p> {
     /// The path of the credential in the request.
     path: &'p str,
@@ -139,7 +139,7 @@ impl Form<'_> {
         );
     }
 
-    /// Checks that a text is a whole hash, and not a password that was passed by mistake.
+    /// Checks that a text is a complete hash, and not a password that was passed by mistake.
     fn hash(&mut self, field: &str, hash: &str) {
         self.at_most(field, hash.len(), HASH_BYTES_MAX, "bytes");
         if let Some(fault) = hash::fault(hash) {
@@ -160,8 +160,8 @@ impl Form<'_> {
         self.require(!raw_id.is_empty(), field, "must not be empty");
         self.at_most(field, raw_id.len(), PASSKEY_ID_BYTES_MAX, "bytes");
         let field = "passkey.public_key";
-        // A COSE key is a map in CBOR, whose first byte begins with the bits of a map. Other
-        // encodings of keys begin with other bytes.
+        // A COSE key is a CBOR map, so its first byte has major type 5. Other key encodings begin
+        // with other bytes.
         let is_map = public_key.first().is_some_and(|first| first >> 5 == 5);
         self.require(
             is_map,

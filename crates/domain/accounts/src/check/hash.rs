@@ -1,6 +1,8 @@
-//! Recognizes whole hashes, so that neither a password nor a part of a hash is stored as one.
+//! Recognizes complete password hashes, so that neither a plaintext password nor a truncated hash
+//! is stored as one.
 //!
-//! Holdfast never compares a hash. So a damaged one would be noticed only at the next login.
+//! Holdfast never verifies a password against its hash, so a damaged hash would be noticed only at
+//! the next login.
 //!
 //! A hash is accepted if it has one of the listed forms, which are the spellings of common
 //! libraries, or if it has the modular crypt format with any scheme. Nodes and imports use the same
@@ -17,11 +19,11 @@ use self::forms::{FORMS, LABELS, Rest};
 
 const PART: &str = "is not a whole hash: it begins like one, but the rest is missing or damaged";
 
-/// A listed form with its compiled patterns.
+/// A known hash format with its compiled patterns.
 struct Form {
     name: &'static str,
     start: Regex,
-    /// `None` if the rules of the modular crypt format decide.
+    /// The pattern of a complete hash. `None`: the rules of the modular crypt format apply.
     whole: Option<Regex>,
 }
 
@@ -45,20 +47,20 @@ fn pattern(text: &str) -> Regex {
     built.expect("the patterns are constants, and a test compiles them")
 }
 
-/// What a text is.
+/// The classification of a text that should be a hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// A whole hash in a listed form, with the name of the form.
+    /// A complete hash in a known format, with the format's name.
     Whole(&'static str),
-    /// A whole hash in the modular crypt format, with a scheme that is not listed.
+    /// A complete hash in the modular crypt format, with an unknown scheme.
     Unlisted,
-    /// The beginning of a listed form, with its name.
+    /// A text that only starts like a known format, with the format's name.
     Part(&'static str),
     /// Anything else. It may be a password.
     Other,
 }
 
-/// Reads a text as a hash.
+/// Classifies a text that should be a hash.
 pub fn read(text: &str) -> Reading {
     let text = unlabelled(text);
     let mut found = Reading::Other;
@@ -80,7 +82,7 @@ pub fn read(text: &str) -> Reading {
     }
 }
 
-/// Why a text is not a whole hash, as the description of a violation. `None` if it is one.
+/// Why a text is not a complete hash, as the description of a violation. `None` if it is valid.
 pub fn fault(text: &str) -> Option<&'static str> {
     let otherwise = crypt::fault(text)?;
     match read(text) {
@@ -90,7 +92,7 @@ pub fn fault(text: &str) -> Option<&'static str> {
     }
 }
 
-/// The hash without a label such as `{bcrypt}`, if the label only repeats what the hash says.
+/// Strips a label such as `{bcrypt}` if the hash names its scheme itself.
 pub fn unlabelled(text: &str) -> &str {
     let rest = LABEL.find(text.as_bytes()).map(|label| &text[label.end()..]);
     rest.filter(|rest| rest.starts_with(['$', '{'])).unwrap_or(text)

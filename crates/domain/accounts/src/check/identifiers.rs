@@ -7,8 +7,8 @@ use crate::limits::VERIFICATION_CODE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
 impl<'a> Check<'a> {
-    /// Reads the identifier to release. A release cuts short a quarantine that protects the former
-    /// owner, so it needs a reason.
+    /// Validates the identifier to release. A release shortens a quarantine that protects the
+    /// former owner, so it needs a reason.
     pub(crate) fn release(
         &mut self,
         identifier: &'a IdentifierRef,
@@ -23,7 +23,8 @@ impl<'a> Check<'a> {
         self.the_identifier(identifier)
     }
 
-    /// Reads the identifier for which a verification code is created, and the one that it replaces.
+    /// Validates the identifier for which a verification code is created, and the one that it
+    /// replaces.
     pub(crate) fn verification_code(
         &mut self,
         new: &'a NewVerificationCode,
@@ -70,8 +71,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Reads an identifier that a code adds. The rules for new identifiers are stricter than those
-    /// for stored ones.
+    /// Validates an identifier that a code adds. The rules for new identifiers are stricter than
+    /// those for stored ones.
     pub(crate) fn pending<'n>(&self, new: &'n NewIdentifier) -> Result<Wanted<'n>, Rejection>
     where
         'a: 'n,

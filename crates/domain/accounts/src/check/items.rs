@@ -1,5 +1,5 @@
-//! Checks a transaction against the realm's collections and the time. The rest of its form is
-//! checked when its message is read.
+//! Checks a transaction against the realm's collections and the current time. Its other fields are
+//! validated when the protobuf message is converted.
 
 use holdfast_types::{AccountId, Collection, ItemPlace, ItemValue};
 
@@ -7,12 +7,12 @@ use super::{Check, WantedChange};
 use crate::limits::{CLOCK_SKEW_MS_MAX, ITEM_TTL_MS_MAX, ITEM_VALUE_BYTES_MAX};
 use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, StepPath, Transaction};
 
-/// A caller that asks for the longest lifetime may count it by a clock that is this far ahead.
+/// The clock skew allowed for a caller that computes the maximum expiry from its own clock.
 const CALLER_AHEAD_MS: u64 = 1_000;
 
 impl<'a> Check<'a> {
-    /// Returns the changes of identifiers, if the transaction has any. `is_realm`: it names the
-    /// realm in place of an account.
+    /// Returns the transaction's identifier changes, if any. `is_realm`: the transaction targets
+    /// the realm instead of an account.
     pub(crate) fn transaction(
         &mut self,
         transaction: &'a Transaction,
@@ -62,7 +62,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Otherwise a caller would believe that the store ends this item.
+    /// Requires a collection of sessions. Otherwise a caller would wrongly expect Holdfast to end
+    /// this item like a session.
     fn of_sessions(&mut self, place: &ItemPlace, field: String) {
         let name = &place.collection;
         let why = format_args!(
@@ -71,7 +72,7 @@ impl<'a> Check<'a> {
         self.require(self.ctx.realm.config.has_sessions_in(name), field, why);
     }
 
-    /// Puts a text before the fields of the violations from this position on.
+    /// Prepends `prefix` to the field paths of the violations from index `first` on.
     fn prefix_fields(&mut self, first: usize, prefix: std::fmt::Arguments<'_>) {
         for violation in &mut self.violations[first..] {
             violation.field = format!("{prefix}{}", violation.field);

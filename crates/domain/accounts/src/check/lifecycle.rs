@@ -47,14 +47,14 @@ impl Check<'_> {
         }
     }
 
-    /// Checks the case of a legal hold.
+    /// Checks the case reference of a legal hold.
     pub(crate) fn held_case(&mut self, field: &str, reference: &str) {
         self.require(!reference.trim().is_empty(), field, "must name the case");
         self.case_reference(field, reference);
     }
 
-    /// Checks the case of a legal hold to place. White space around it is hard to see, so the hold
-    /// could hardly be lifted again.
+    /// Checks the case reference of a new legal hold. Surrounding white space is rejected: it is
+    /// hard to see, and would make the hold hard to lift.
     pub(crate) fn new_held_case(&mut self, field: &str, reference: &str) {
         self.held_case(field, reference);
         let is_trimmed = reference.trim() == reference;

@@ -1,4 +1,4 @@
-//! Checks the secrets that an account brings from an export.
+//! Checks the secrets of an account that is imported from an export.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl Check<'_> {
                 format_args!("secrets.activity.{name}.method"),
                 NAME_RULE,
             );
-            // No failed login would count until then.
+            // A login time in the future would keep failed logins from counting until then.
             self.require(
                 attempt.time <= latest,
                 format_args!("secrets.activity.{name}.time"),

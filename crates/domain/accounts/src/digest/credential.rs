@@ -152,7 +152,8 @@ impl Hash {
             }
             CredentialValue::RecoveryCodes(codes) => {
                 self.tag(4);
-                // Only the secrets of an export have used codes, and `secrets` covers their use.
+                // Only an export with secrets has used recovery codes, and `secrets` hashes their
+                // use.
                 self.list(
                     codes,
                     |hash,

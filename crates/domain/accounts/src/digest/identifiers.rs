@@ -25,7 +25,8 @@ impl Hash {
                 self.text(&code.0);
                 self.added(*purpose != CodePurpose::Verify || password.is_some(), |hash| {
                     hash.purpose(*purpose);
-                    // The password has the id of the request, which the digest leaves out.
+                    // The password's id is derived from the request id, which the digest leaves
+                    // out.
                     hash.option(password.as_ref(), |hash, (_, password)| hash.text(&password.0));
                 });
             }

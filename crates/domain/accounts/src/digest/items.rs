@@ -7,7 +7,8 @@ use crate::{Expiry, ItemAction, ItemCondition, ItemStep, SessionAction, Transact
 
 impl Hash {
     pub(super) fn transaction(&mut self, transaction: &Transaction) {
-        // These precede the tag only if they are set, so that earlier digests stay the same.
+        // These fields are hashed before the tag, and only if set, so that earlier digests do not
+        // change.
         if transaction.needs_active || transaction.create.is_some() {
             self.tag(42);
             self.flag(transaction.needs_active);
@@ -20,7 +21,7 @@ impl Hash {
             hash.list(&change.changes, Self::change);
         });
         self.list(&transaction.steps, Self::step);
-        // Only if they are used, so that the digests of release 0.3.0 stay the same.
+        // Hashed only if used, so that the digests of release 0.3.0 do not change.
         if transaction.by_key || !transaction.parts.is_empty() {
             self.flag(transaction.by_key);
             self.list(&transaction.parts, |hash, part| {
@@ -89,14 +90,14 @@ impl Hash {
                 self.expiry(*expiry);
             }
             ItemAction::Clear => self.tag(6),
-            // It has no record, so its digest is never stored.
+            // A slide has no request record, so its digest is never stored.
             ItemAction::Session(SessionAction::Slide(_)) => self.tag(11),
             ItemAction::Session(SessionAction::Rotate { key, value }) => {
                 self.tag(12);
                 self.text(key);
                 self.option(value.as_ref(), Self::item_value);
             }
-            // The scan of a retry may find something else.
+            // The scan's result is left out, because it may differ in a retry.
             ItemAction::Session(SessionAction::End { id, .. }) => {
                 self.tag(13);
                 self.option(id.as_ref(), |hash, id| hash.bytes(&id.0));

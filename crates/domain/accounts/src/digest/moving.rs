@@ -9,7 +9,7 @@ use crate::{NewAccount, SourceRow};
 const SECRETS: u8 = 0xf0;
 
 impl Hash {
-    /// The generation is left out, so that an import can be resumed under a later one.
+    /// The mirror's generation is left out, so that an import can resume under a later generation.
     pub(super) fn mirroring(&mut self, row: &SourceRow) {
         match row {
             SourceRow::Present(row) => {

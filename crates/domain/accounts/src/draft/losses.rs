@@ -1,12 +1,12 @@
-//! Accounts from which a request takes identifiers: because it moves them, because it merges two
-//! accounts or separates them again, or because the request's account has verified them and the
-//! other one has not.
+//! Other accounts from which a request takes identifiers: by a move, by a merge or its undo, or
+//! because the request's account has verified an identifier that the other has not.
 //!
 //! Such an account changes in the same plan as the request's account. It gets its own revision and
 //! its own entry in the change log. It may be waiting for its purge: if the deletion is undone, the
 //! account comes back without these identifiers.
 //!
-//! The parts of a transaction change their accounts in the same way, and take nothing.
+//! The parts of a transaction update their accounts through the same mechanism, but take no
+//! identifiers.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub(crate) struct Loser {
 }
 
 impl<V: View> Draft<'_, V> {
-    /// The id of another account as it is stored. The request may spell a UUID in another case.
+    /// The stored spelling of another account's id. The request may spell a UUID in another case.
     pub(crate) fn stored(&self, id: &AccountId) -> Result<AccountId, Stop<V::Error>> {
         let stored = stored_id(self.view, id).map_err(Stop::View)?;
         Ok(stored.unwrap_or_else(|| id.clone()))

@@ -1,8 +1,9 @@
-//! The deadlines of sessions. Each session has one row in an index that is sorted by time, so that
-//! its removal reads no other item.
+//! Session deadlines. Each session has one row in an index sorted by time, so that it can be
+//! expired without reading other items.
 //!
-//! The session stores the time of that row, because the row has its key and must go with it. A
-//! deadline may be early: a write that extends a session leaves it, and the visit moves it.
+//! The session stores its deadline, because the index row contains the session's key and must be
+//! deleted with it. A deadline may be too early: extending a session does not update it. The expiry
+//! check moves it when it is due.
 
 use holdfast_types::{Item, Millis};
 
@@ -11,7 +12,7 @@ use crate::draft::Draft;
 use crate::{ItemKey, SessionDueKey, View};
 
 impl<V: View> Draft<'_, V> {
-    /// Makes the deadline follow an item that is about to change.
+    /// Updates the deadline index for an item that is about to change.
     pub(super) fn settle_deadline(&mut self, key: &ItemKey, old: Option<&Item>, new: Option<&mut Item>) {
         let before = old.and_then(Item::due);
         let after = new.and_then(|new| {
@@ -22,7 +23,7 @@ impl<V: View> Draft<'_, V> {
         self.move_session_deadline(key, [before, after]);
     }
 
-    /// Gives a session that has outlived its deadline the next one.
+    /// Sets a new deadline for a session that is still live at its current one.
     pub(crate) fn postpone_session(&mut self, key: &ItemKey, mut item: Item) {
         let (before, after) = (item.due(), self.deadline_for(key, &item));
         item.session.iter_mut().for_each(|session| session.due = after);
@@ -30,17 +31,17 @@ impl<V: View> Draft<'_, V> {
         self.keep_written(key, Some(item));
     }
 
-    /// When a session has certainly ended, unless it is used again.
+    /// The time at which to check a session for expiry, unless it is used again.
     fn deadline_for(&self, key: &ItemKey, item: &Item) -> Option<Millis> {
         let (session, expiry) = (item.session?, item.expire_time?);
         let rules = self.ctx.realm.config.collections.get(&key.place.collection)?;
         let end = session.end(rules, expiry);
-        // An expiry that was counted from a wrong time may be years late.
+        // An expiry that was computed from a wrong clock may be years too late.
         let doubted = item.counted_from.and(session.idle_ms(rules));
         earliest(Some(end), doubted.map(|ms| self.ctx.sure_time().plus(ms)))
     }
 
-    /// Moves the deadline of a session from the first time to the second.
+    /// Moves a session's deadline from `before` to `after`.
     pub(crate) fn move_session_deadline(&mut self, key: &ItemKey, [before, after]: [Option<Millis>; 2]) {
         for (deadline, row) in [(before, None), (after, Some(()))] {
             if let Some(deadline) = deadline.filter(|_| before != after) {

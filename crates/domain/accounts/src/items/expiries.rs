@@ -1,8 +1,9 @@
-//! The index of expiries. The realm may have millions of items, so no pass reads them all to find
-//! those that have expired. Each item with an expiry has an entry here instead.
+//! The expiry index for items that the realm owns. There may be millions, too many to scan for
+//! expired ones, so each item with an expiry has an entry here.
 //!
-//! The entry only points, and the item decides. Setting the log clock back changes expiries, and
-//! begins an era. The entries of earlier eras sort first, so the next scan writes them anew.
+//! An entry is only a hint: the item's own expiry is authoritative. Setting the log clock back
+//! changes expiries and begins a new era. Entries of earlier eras sort first, so the next scan
+//! rewrites them.
 
 use holdfast_types::{AccountId, Item, ItemPlace, Millis, Stamp};
 
@@ -11,7 +12,7 @@ use crate::draft::Draft;
 use crate::{ExpiryKey, View};
 
 impl<V: View> Draft<'_, V> {
-    /// Makes the index follow an item of the realm.
+    /// Updates the expiry index for a change of an item that the realm owns.
     pub(crate) fn settle_expiry(&mut self, place: &ItemPlace, old: Option<&Item>, new: Option<&Item>) {
         let era = self.ctx.doubt.era;
         let [old, new] = [old, new].map(|item| {
@@ -41,13 +42,14 @@ impl<V: View> Draft<'_, V> {
         self.working_set.expiries.insert(key, None);
     }
 
-    /// Notes that the index began with `first` at this revision, and sets the next scan by that.
+    /// Records that `first` was the first index entry at this revision, and schedules the next scan
+    /// accordingly.
     pub(crate) fn note_first_expiry(&mut self, revision: u64, first: Option<Stamp>) {
         let (era, now) = (self.ctx.doubt.era, self.ctx.sure_time());
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());
         let index = &mut inventory.expiries;
-        // `first_new` does not cover all that an older scan has missed.
+        // Ignore an outdated scan: `first_new` does not cover all the entries that it has missed.
         if revision >= index.revision {
             index.first = earliest(first, index.first_new.take());
             (index.revision, index.due) = (inventory.revision, index.first.map(due));

@@ -1,11 +1,11 @@
-//! Unique keys. A claim leads from a collection and a key to the account that has the item.
+//! Unique keys. A claim maps a collection and a key to the account that has the item.
 //!
-//! The claim only points, and the item decides. So a key is free as soon as its item has expired,
-//! or was deleted with its collection or its account. The next account then overwrites the claim.
-//! Otherwise the claim is removed with the item's row, by the same pass.
+//! The claim is only a pointer: the item is authoritative. So a key is free as soon as its item has
+//! expired, or was deleted with its collection or its account. The next account to use the key
+//! overwrites the claim. Otherwise cleanup removes the claim with the item's row.
 //!
-//! Each item says whether it was written with a claim. So claims also move and end with the items
-//! of a collection that is no longer declared.
+//! Each item records whether it was written with a claim. So claims are moved and removed with
+//! their items even if the collection is no longer declared.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
@@ -16,8 +16,8 @@ use crate::draft::{Draft, Stop};
 use crate::normalize::NORMALIZER_VERSION;
 use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
 
-/// The name of the claim on a unique key. Like that of a passkey, it is an external identifier
-/// without an issuer. Unlike that, it has a slash.
+/// The name of the claim on a unique key. Like a passkey's claim, it is an external identifier
+/// without an issuer. Unlike a passkey's claim, it contains a slash.
 pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
     CanonicalIdentifier {
         kind: IdentifierKind::External,
@@ -27,14 +27,15 @@ pub fn key_claim(place: &ItemPlace) -> CanonicalIdentifier {
     }
 }
 
-/// The id that stands for the account in a request by key. It places the request's record, so a
-/// retry finds that whoever has the key by then. Records store it, so it must not change.
+/// The placeholder account id of a request by key. It determines where the request record is
+/// stored, so a retry finds the record even if the key has a new owner. It is stored, so the
+/// derivation must not change.
 pub fn key_home(realm: &Realm, place: &ItemPlace) -> AccountId {
     let hash = blake3::keyed_hash(&realm.slot_key, &key_claim(place).claim_bytes());
     AccountId::new(&hash.to_hex()[..16]).expect("hexadecimal digits are a valid id")
 }
 
-/// What a unique key leads to.
+/// The result of looking up a unique key.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(
     clippy::large_enum_variant,
@@ -45,12 +46,12 @@ pub enum Keyed {
     Item(AccountId, AccountState, Item),
     /// No account has the key, or a merge has set its item aside.
     Nothing,
-    /// The items of its account are moving.
+    /// The owner's items are being moved by a merge or its undo.
     Moving,
 }
 
 /// Finds an item by its unique key. It reads the claim, and then three rows that do not depend on
-/// each other, so that files are read in two rounds.
+/// each other, so that it needs only two rounds of disk reads.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -81,7 +82,8 @@ pub fn look_up_item<V: View>(
 }
 
 impl<V: View> Draft<'_, V> {
-    /// The account that has a unique key as the plan leaves it so far. Its item may be set aside.
+    /// The account that owns a unique key, including the plan's pending writes. Its item may have
+    /// been set aside by a merge.
     pub(crate) fn key_owner(&mut self, place: &ItemPlace) -> Result<Option<AccountId>, Stop<V::Error>> {
         let Some(owner) = self.claimant(place)? else {
             return Ok(None);
@@ -104,7 +106,7 @@ impl<V: View> Draft<'_, V> {
         })
     }
 
-    /// Makes the claim follow a row that is about to change. A new item's key must be free.
+    /// Updates the claim for an item that is about to change. A new item's key must be free.
     pub(super) fn settle_claim(
         &mut self,
         key: &ItemKey,
@@ -113,7 +115,7 @@ impl<V: View> Draft<'_, V> {
     ) -> Result<(), Stop<V::Error>> {
         let [had, has] = [old, new].map(|item| item.is_some_and(|item| item.is_claimed));
         let name = || RowKey::Claim(key_claim(&key.place));
-        // Once an item is dead, another account may have taken its claim.
+        // Once an item has expired or been deleted, another account may have taken its claim.
         if has && !(had && self.item(key)?.is_some()) {
             let (owner, state) = (key.account.clone(), ClaimState::Held { verified: false });
             self.put(name(), Row::Claim(Claim { owner, state }));

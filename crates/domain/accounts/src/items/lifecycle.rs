@@ -1,4 +1,4 @@
-//! What a purge, a legal hold and a merge mean for items. Each changes inventories only.
+//! How a purge, a legal hold and a merge affect items. Each changes only inventories.
 
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Feature, HELD_ITEMS, ItemPlace, Moving, OnMerge};
@@ -7,7 +7,7 @@ use super::on_merge;
 use crate::draft::{Draft, Stop};
 use crate::{Right, View, kind};
 
-/// Adds what follows from a change of an account's record.
+/// Applies the effects of an account change to the account's items.
 pub(crate) fn after_change<V: View>(
     draft: &mut Draft<'_, V>,
     before: &Account,
@@ -20,7 +20,7 @@ pub(crate) fn after_change<V: View>(
         if planted!("item-outlives-its-purge") {
             return Ok(());
         }
-        // The accounts that were merged into this one were those of the same person.
+        // Accounts that were merged into this one belong to the same person.
         let merged = draft.as_stored::<kind::Remains>(&after.id)?;
         for id in merged
             .iter()
@@ -30,7 +30,7 @@ pub(crate) fn after_change<V: View>(
             open_at_rest(draft, id)?;
             draft.clear_items(id, |_| true);
         }
-        // An inventory without items is deleted with its account.
+        // An inventory that never had items is deleted with its account.
         if draft.inventory(&after.id).revision > 1 {
             draft.inventory_mut(&after.id);
         }
@@ -53,7 +53,7 @@ pub(crate) fn merge<V: View>(
     let config = &draft.ctx.realm.config;
     for (name, tally) in draft.inventory(merged).collections.clone() {
         let is_internal = ItemPlace::new(&name, "").is_internal();
-        // A merge ends sessions as a ban does, whoever may write them.
+        // Like a restriction, a merge ends sessions without needing the right to write them.
         let is_data = !is_internal && tally.stamp.is_none();
         if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
             draft.need(Right::MergeItems(name));
@@ -71,7 +71,7 @@ pub(crate) fn merge<V: View>(
     Ok(())
 }
 
-/// Shows the items of a merged account again, and begins to bring back those that have moved.
+/// Unhides the items of a merged account, and starts moving back those that went to the survivor.
 pub(crate) fn undo_merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
@@ -122,7 +122,7 @@ fn open_at_rest<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<(),
     Ok(draft.require_items_at_rest(id)?)
 }
 
-/// Begins a new pass over the items of `from`, at once.
+/// Starts a new cleanup of the items of `from` immediately, which moves them.
 fn begin_move<V: View>(
     draft: &mut Draft<'_, V>,
     from: &AccountId,

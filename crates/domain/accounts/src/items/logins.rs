@@ -1,7 +1,7 @@
-//! Makes room for the session of a login, in a collection with a small limit.
+//! Makes room for a login's new session in a collection with a small item limit.
 //!
-//! Only a login does that. Services keep other things among the sessions, such as one-time tokens,
-//! and a stranger who can ask for those must not log anyone out.
+//! Only logins evict sessions. Services also store other items there, such as one-time tokens, and
+//! an attacker who can request those must not be able to log anyone out.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
@@ -9,8 +9,8 @@ use holdfast_types::{Collection, Item, ItemPlace, SessionRules, Tally};
 use crate::draft::{Draft, Stop};
 use crate::{ItemKey, View};
 
-/// The most keys in [`Tally::logins`]. An account may have more sessions than its limit allows, if
-/// that was lowered. The others are added as the list gets room.
+/// Maximum number of keys in [`Tally::logins`]. An account may have more sessions than this if the
+/// limit was lowered. Those are added when the list has room.
 const LISTED_MAX: usize = 2 * SessionRules::LISTED_MAX as usize;
 
 /// Whether this session belongs in its tally's list, and the list has room for it.
@@ -22,7 +22,7 @@ fn belongs(rules: &Collection, item: &Item) -> bool {
     rules.lists_logins() && item.session.is_some_and(|session| session.is_login)
 }
 
-/// Makes the list follow an item that is written or removed.
+/// Updates the list of login sessions for an item that is written or removed.
 pub(super) fn settle(tally: &mut Tally, rules: Option<&Collection>, key: &String, new: Option<&Item>) {
     match rules.zip(new).filter(|(rules, new)| belongs(rules, new)) {
         Some((rules, new)) if is_missing(tally, rules, key, new) => tally.logins.push(key.clone()),
@@ -32,8 +32,8 @@ pub(super) fn settle(tally: &mut Tally, rules: Option<&Collection>, key: &String
 }
 
 impl<V: View> Draft<'_, V> {
-    /// Removes as many sessions as the new one at `key` has brought above the limit. Expired ones
-    /// go first. If the collection evicts, the oldest follow.
+    /// Removes sessions to offset the new one at `key` if the limit is exceeded. Expired sessions
+    /// go first, then the oldest if the collection evicts.
     pub(crate) fn make_room_for(&mut self, key: &ItemKey) -> Result<(), Stop<V::Error>> {
         let ItemKey { account, place } = key;
         let rules = self.ctx.realm.config.collections.get(&place.collection);

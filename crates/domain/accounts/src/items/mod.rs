@@ -3,13 +3,15 @@
 //! An item exists if its account's [`Inventory`] has not deleted its collection since it was
 //! written, and the log clock has not reached its expiry. So a purge, the deletion of a collection
 //! and an expiry take effect at once, whatever the number of items. The rows are removed later, by
-//! a *pass* over the account's items in small steps (`operation::tidy`). An account has one
-//! deadline, for its next pass. Sessions expire far more often, so each has its own (`deadlines`).
+//! a *cleanup* (`pass` in names) that scans the account's items in small steps (`operation::tidy`).
+//! An account has one deadline, for its next cleanup. Sessions expire far more often, so each has
+//! its own (`deadlines`).
 //!
-//! The same pass moves items after a merge, and back after its undoing. Requests about the items of
-//! both accounts wait until it has ended, so no reader sees half of a move.
+//! The same cleanup moves items after a merge, and moves them back if the merge is undone. Requests
+//! for the items of either account wait until it has finished, so no reader sees a partial move.
 //!
-//! The realm owns items like an account that is always active. Only their `expiries` differ.
+//! The realm owns items like an account that is always active, except that they expire through an
+//! index (`expiries`).
 //!
 //! Every write of an item goes through `working_set`. It keeps the counts, the copies for legal
 //! holds, the claims on unique keys and the events, so no operation can forget them.
@@ -42,15 +44,15 @@ use crate::{ItemKey, View, kind};
 /// What a read finds.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found<T> {
-    /// The account's id as it is stored, and what it has.
+    /// The account's stored id, and the value that was read.
     In(AccountId, T),
     /// The account is absent, purged or merged.
     Refused(Refusal),
-    /// Its items are moving.
+    /// The account's items are being moved by a merge or its undo.
     Moving,
 }
 
-/// Reads an item. Only a session needs the account, and a miss, to tell why there is none.
+/// Reads an item. The account is read only to validate a session, or to explain a miss.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -131,7 +133,7 @@ pub fn is_listed(inventory: &Inventory, place: &ItemPlace, item: &Item, log_cloc
 /// The copy that a legal hold keeps of an item.
 pub fn held_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
     let key = format!("{}/{}/{}", place.collection, place.key, item.revision);
-    // The writer has removed it, so it no longer counts against that share.
+    // The writer has removed the item, so the copy does not count against the writer's quota.
     let copy = Item {
         expire_time: None,
         payer: None,
@@ -140,7 +142,7 @@ pub fn held_copy(place: &ItemPlace, item: Item) -> (ItemPlace, Item) {
     (ItemPlace::new(HELD_ITEMS, key), copy)
 }
 
-/// Whether a pass has to remove or move a stored item.
+/// Whether cleanup must remove or move a stored item.
 pub fn needs_tidying(
     inventory: &Inventory,
     config: &RealmConfig,
@@ -156,7 +158,7 @@ pub fn needs_tidying(
     !inventory.has(&place.collection, item, log_clock) || (moves && !place.is_internal())
 }
 
-/// The items of a collection that is no longer declared move, so that none is lost.
+/// The merge policy of a collection. Items of an undeclared collection move, so that none is lost.
 fn on_merge(config: &RealmConfig, collection: &str) -> OnMerge {
     let rules = config.collections.get(collection);
     rules.map_or(OnMerge::Move, |rules| rules.on_merge)

@@ -1,7 +1,7 @@
 //! Sessions: items that exist only while their tally has the account's [`SessionStamp`].
 //!
-//! Whoever reads an inventory first calls [`Inventory::end_sessions`]. Ended sessions are then like
-//! the items of a deleted collection, so no other code knows of them.
+//! Every reader of an inventory first calls [`Inventory::end_sessions`]. Ended sessions then look
+//! like the items of a deleted collection, so other code needs no special case.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
@@ -11,7 +11,7 @@ use holdfast_types::{
 use crate::draft::{Draft, Stop};
 use crate::{ItemKey, View};
 
-/// An inventory without the sessions that have ended. It reads the account only if there are any
+/// Returns the inventory with ended sessions marked as deleted. Reads the account only if there are
 /// sessions.
 ///
 /// # Errors
@@ -29,7 +29,7 @@ pub fn settled<V: View>(
     Ok(inventory)
 }
 
-/// Refuses a request whose required session was not valid before it.
+/// Refuses the request if the session that it requires is no longer valid.
 pub(crate) fn require<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<(), Stop<V::Error>> {
     let Some(place) = draft.request.operation.required_session() else {
         return Ok(());
@@ -43,7 +43,7 @@ pub(crate) fn require<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Resu
     Ok(())
 }
 
-/// Lets the session that the request names outlive the change that has made `after`.
+/// Keeps the request's `kept_session` valid across the account change that produced `after`.
 pub(crate) fn keep<V: View>(draft: &mut Draft<'_, V>, after: &Account) -> Result<(), Stop<V::Error>> {
     let Some(KeptSession { place, .. }) = draft.request.operation.kept_session() else {
         return Ok(());

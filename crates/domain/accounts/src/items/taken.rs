@@ -1,15 +1,15 @@
-//! Finds what a request has taken, in the copies that are kept for its retries.
+//! Finds the items that a request has taken (read and deleted), from the copies kept for retries.
 
 use holdfast_types::{AccountId, Item, ItemPlace};
 
 use crate::lookup::stored_id;
 use crate::{ItemAction, ItemKey, ItemsDone, StepPath, Transaction, View, kind};
 
-/// The items of a transaction's takes. `None`: one of the copies is gone.
+/// The items that a transaction has taken. `None`: one of the copies is gone.
 type Taken = Option<Vec<(ItemKey, Item)>>;
 
-/// What a transaction has taken. `account` and `done` are from its record. Only a take that is the
-/// whole request gets its etag and its expiry back.
+/// The items that a transaction has taken. `account` and `done` come from its request record. The
+/// original etag and expiry are returned only if the take was the whole request.
 ///
 /// # Errors
 /// If a row cannot be read.

@@ -1,4 +1,4 @@
-//! The items and inventories of a plan under construction, and all that follows from changing them.
+//! The items and inventories of a plan under construction, and the side effects of changing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,21 +16,21 @@ use crate::{
     View, kind,
 };
 
-/// A pass reads all items of an account. So the next one waits this many milliseconds for each of
-/// them, which keeps the cost of an expiry the same in every account.
+/// The delay between two cleanups, per item of the account. A cleanup reads all items, so this
+/// keeps the cost of an expiry independent of the account's size.
 const REST_MS_PER_ITEM: u64 = 10;
 
-/// The rows of items that a plan has read, as it leaves them so far.
+/// The item rows that a plan has read, including its pending writes.
 #[derive(Default)]
 pub(crate) struct WorkingSet {
-    /// Boxed, because a node of the map has room for eleven, and most plans open one.
+    /// Boxed, because a `BTreeMap` node allocates eleven values, and most plans need only one.
     accounts: BTreeMap<AccountId, Box<Opened>>,
     items: BTreeMap<ItemKey, Option<Item>>,
     written: BTreeSet<ItemKey>,
     held_bytes: u64,
-    /// The entries that the plan writes to the index of expiries, or deletes.
+    /// The entries that the plan writes to or deletes from the expiry index.
     pub(super) expiries: BTreeMap<ExpiryKey, Option<u64>>,
-    /// The deadlines of sessions that it writes, or deletes.
+    /// The session deadlines that the plan writes or deletes.
     pub(super) deadlines: BTreeMap<SessionDueKey, Option<()>>,
 }
 
@@ -39,17 +39,17 @@ struct Opened {
     /// The account before the plan, perhaps without its personal data.
     account: Option<Account>,
     stored: Option<Inventory>,
-    /// Its revision is the next one already.
+    /// The inventory, with its revision already incremented.
     inventory: Inventory,
     is_changed: bool,
-    /// Whether sessions have ended whose rows no pass has been asked to remove.
+    /// True if ended sessions still have rows, and no cleanup is scheduled for them.
     has_ended_sessions: bool,
     changes: Vec<ItemChange>,
 }
 
 impl<V: View> Draft<'_, V> {
-    /// Reads the inventory of an account, and returns the account as it is stored. The other
-    /// methods need this first.
+    /// Reads an account's inventory, and returns the stored account. Must be called before the
+    /// other methods.
     pub(crate) fn open_items(&mut self, id: &AccountId) -> Result<Option<&Account>, Stop<V::Error>> {
         if !self.working_set.accounts.contains_key(id) {
             let mut stored = self.find::<kind::Inventory>(id)?;
@@ -75,7 +75,7 @@ impl<V: View> Draft<'_, V> {
         Ok(self.working_set.accounts[id].account.as_ref())
     }
 
-    /// Goes on with the account as the plan leaves it. The plan must not have written its items.
+    /// Reopens the inventory for the updated account. The plan must not have written its items yet.
     pub(super) fn reopen_items(&mut self, after: &Account) {
         let (realm, opened) = (self.ctx.realm, self.opened(&after.id));
         opened.inventory.revision -= 1;
@@ -84,12 +84,13 @@ impl<V: View> Draft<'_, V> {
         opened.account = Some(after.clone());
     }
 
-    /// The inventory as the plan leaves it so far, with the revision of the plan's items.
+    /// The inventory with the plan's pending changes. Its revision is the one that written items
+    /// get.
     pub(crate) fn inventory(&self, id: &AccountId) -> &Inventory {
         &self.working_set.accounts[id].inventory
     }
 
-    /// The inventory, which the plan then writes.
+    /// The inventory for modification. The plan will write it.
     pub(crate) fn inventory_mut(&mut self, id: &AccountId) -> &mut Inventory {
         let opened = self.opened(id);
         opened.is_changed = true;
@@ -101,8 +102,8 @@ impl<V: View> Draft<'_, V> {
         opened.expect("an inventory is opened before it is used")
     }
 
-    /// The number of items that a collection's limit refuses, before the plan and so far. If the
-    /// collection evicts, that leaves out the sessions of logins.
+    /// The number of items that count against a collection's limit, before the plan and now. If the
+    /// collection evicts, login sessions are not counted.
     pub(crate) fn item_counts(&self, id: &AccountId, collection: &str) -> (u64, u64) {
         let Opened {
             stored, inventory, ..
@@ -116,7 +117,7 @@ impl<V: View> Draft<'_, V> {
         (stored.as_ref().map_or(0, count), count(inventory))
     }
 
-    /// Makes the request wait while items of this account move.
+    /// Rejects the request with a retryable error while this account's items are being moved.
     pub(crate) fn require_items_at_rest(&self, id: &AccountId) -> Result<(), Rejection> {
         match self.inventory(id).moving {
             Some(_) => Err(Rejection::ItemsMoving),
@@ -139,12 +140,12 @@ impl<V: View> Draft<'_, V> {
         self.item_before(key, 0)
     }
 
-    /// An item, if it exists or would come back with a correction of the log clock.
+    /// An item, if it exists or would reappear if the log clock were set back.
     pub(crate) fn item_or_hidden(&mut self, key: &ItemKey) -> Result<Option<Item>, Stop<V::Error>> {
         self.item_before(key, self.ctx.doubt.unconfirmed_ms)
     }
 
-    /// An item, if it had not expired this long before the log clock.
+    /// An item, if it had not yet expired `ms` milliseconds before the log clock.
     fn item_before(&mut self, key: &ItemKey, ms: u64) -> Result<Option<Item>, Stop<V::Error>> {
         let row = self.item_row(key)?;
         let inventory = self.inventory(&key.account);
@@ -155,7 +156,7 @@ impl<V: View> Draft<'_, V> {
         Ok(item)
     }
 
-    /// Writes or removes an item. A legal hold keeps the row that was there.
+    /// Writes or removes an item. Under a legal hold, a copy of the previous row is kept.
     pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> Result<(), Stop<V::Error>> {
         if let Some(old) = self.replace_item(key, new)?
             && !key.place.is_internal()
@@ -168,14 +169,16 @@ impl<V: View> Draft<'_, V> {
         Ok(())
     }
 
-    /// Whether a hold covers an item. Those of a survivor cover what its merges have set aside.
+    /// Whether a legal hold covers an item. A survivor's holds also cover the items that its merges
+    /// have set aside.
     fn is_held(&mut self, key: &ItemKey, item: &Item) -> Result<bool, Stop<V::Error>> {
         let has_holds = |account: Option<&Account>| account.is_some_and(|one| !one.legal_holds.is_empty());
         let Opened {
             account, inventory, ..
         } = &*self.working_set.accounts[&key.account];
         let merge = account.as_ref().and_then(|account| account.merge.as_ref());
-        // Only tokens can be deleted through the survivor. Other items went with the merge itself.
+        // Only set-aside tokens can be deleted through the survivor. Other items are deleted only
+        // by the merge itself.
         let rules = self.ctx.realm.config.collections.get(&key.place.collection);
         let is_token = rules.is_some_and(|rules| {
             rules.may_have_tokens() && rules.on_merge == holdfast_types::OnMerge::SetAside
@@ -196,7 +199,7 @@ impl<V: View> Draft<'_, V> {
         self.working_set.held_bytes
     }
 
-    /// Adds an item of Holdfast's own, whose key was never used before.
+    /// Adds an internal item under a key that was never used before.
     pub(crate) fn add_internal_item(&mut self, account: &AccountId, place: &ItemPlace, item: Item) {
         let item = Item {
             is_claimed: false,
@@ -205,7 +208,7 @@ impl<V: View> Draft<'_, V> {
         self.write_item(&ItemKey::new(account, place), None, Some(item));
     }
 
-    /// Writes or removes an item, and returns the row that was there.
+    /// Writes or removes an item, and returns the previous row.
     pub(crate) fn replace_item(
         &mut self,
         key: &ItemKey,
@@ -253,10 +256,12 @@ impl<V: View> Draft<'_, V> {
         if account.is_realm() {
             self.settle_expiry(place, old, new.as_ref());
         } else if let Some(new) = &new
-            // A full collection cannot rely on deadlines, which a wrong clock may have set.
+            // A full collection cannot rely on session deadlines, which may come from a wrong
+            // clock.
             && let Some(time) = new.expire_time.filter(|_| new.due().is_none() || self.needs_room(account))
         {
-            // The pass for the soonest item may have been held back, or set for a wrong time.
+            // The cleanup for the earliest item may have been delayed, or scheduled by a wrong
+            // clock.
             let soonest = self
                 .inventory(account)
                 .soonest
@@ -278,7 +283,7 @@ impl<V: View> Draft<'_, V> {
         self.keep_written(key, new);
     }
 
-    /// Writes a session with other times, and keeps its etag. Usually that is the plan's only row.
+    /// Updates a session's times without changing its etag. Usually the plan writes no other row.
     pub(crate) fn slide_item(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
         let ItemKey { account, place } = key;
         new.session = new.session.filter(|_| self.has(Feature::WholeSessions));
@@ -286,7 +291,7 @@ impl<V: View> Draft<'_, V> {
         let rules = &self.ctx.realm.config.collections[&place.collection];
         let inventory = self.inventory(account);
         let stamp = self.stamp_as_read(&RowKey::Inventory(account.clone()));
-        // Retention takes the inventory's last use for that of the account.
+        // Retention counts the inventory's last use as a use of the account.
         let last_use = inventory.last_use(stamp.unwrap_or_default());
         let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
             && !planted!("slide-hides-from-retention");
@@ -326,11 +331,12 @@ impl<V: View> Draft<'_, V> {
         true
     }
 
-    /// Whether a collection is full. Expired items take up room until the pass, so it cannot wait.
+    /// Whether a collection is full. Expired items count until cleanup, so cleanup must not be
+    /// delayed.
     pub(crate) fn needs_room(&self, id: &AccountId) -> bool {
         self.inventory(id).collections.iter().any(|(name, tally)| {
             let rules = self.ctx.realm.config.collections.get(name);
-            // A login makes its own room among the sessions that are listed.
+            // A login evicts listed sessions itself, and needs no cleanup.
             let is_listed = tally.items <= tally.logins.len() as u64;
             let is_full =
                 |rules: &Collection| rules.default_ttl_ms.is_some() && tally.items >= rules.items_max;
@@ -338,7 +344,7 @@ impl<V: View> Draft<'_, V> {
         })
     }
 
-    /// Whether expired items wait for their pass because of the clocks.
+    /// Whether the cleanup of expired items is delayed because the log clock is unconfirmed.
     pub(crate) fn is_pass_delayed(&self, id: &AccountId) -> bool {
         let (doubt, now) = (self.ctx.doubt, self.ctx.log_clock);
         let is_late =
@@ -347,15 +353,15 @@ impl<V: View> Draft<'_, V> {
             || (doubt.era > Era::FIRST && self.working_set.accounts[id].stored.as_ref().is_some_and(is_late))
     }
 
-    /// Makes sure that a pass over the account's items begins at this time, or some time after it.
+    /// Schedules a cleanup of the account's items at `time` or later.
     pub(crate) fn want_pass(&mut self, id: &AccountId, time: Millis) {
-        // What is due at once must stay so if the log clock is set back.
+        // A cleanup that is due now must still be due if the log clock is set back.
         let now = self.ctx.now.minus(self.ctx.doubt.unconfirmed_ms);
         let time = if time <= self.ctx.now { time.min(now) } else { time };
         let needs_room = self.needs_room(id);
         let inventory = self.inventory_mut(id);
         let items: u64 = inventory.collections.values().map(|tally| tally.items).sum();
-        // The realm's pass reads only the collections that were deleted.
+        // The realm's cleanup reads only deleted collections.
         let rest_ms = if needs_room || id.is_realm() {
             0
         } else {
@@ -366,7 +372,7 @@ impl<V: View> Draft<'_, V> {
         inventory.soonest = earliest(inventory.soonest, Some(time));
     }
 
-    /// Adds the change of an item to the change log, if its collection asks for that.
+    /// Adds the change of an item to the change log, if its collection has `feed` set.
     pub(crate) fn announce(&mut self, key: &ItemKey, deleted: bool) {
         let collections = &self.ctx.realm.config.collections;
         if collections
@@ -438,7 +444,8 @@ impl<V: View> Draft<'_, V> {
         inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));
         inventory.has_event = !changes.is_empty();
         let previous = inventory.last_event;
-        // Any other account keeps its inventory, so that no etag comes again.
+        // Only a purged account loses its inventory. Others keep it, so that item etags are never
+        // reused.
         let is_purged =
             account.is_none_or(|account| account.deletion.is_some_and(|deletion| deletion.purged));
         let inventory = Some(inventory).filter(|inventory| !is_purged || !inventory.collections.is_empty());
@@ -466,7 +473,8 @@ impl<V: View> Draft<'_, V> {
         })
     }
 
-    /// No purge reaches an event of the realm, so it gets no reason that may be about an account.
+    /// Purges do not redact the events of realm items, so these omit any reason that may be about
+    /// an account.
     fn actor_for(&self, owner: &AccountId) -> Actor {
         let mut actor = self.request.actor.clone();
         if owner.is_realm()
@@ -481,7 +489,7 @@ impl<V: View> Draft<'_, V> {
         actor
     }
 
-    /// Moves a deadline from the first time to the second.
+    /// Moves a deadline from `before` to `after`.
     fn move_deadline(&mut self, id: &AccountId, action: DueAction, [before, after]: [Option<Millis>; 2]) {
         for (deadline, row) in [(before, None), (after, Some(Row::Due(action)))] {
             if let Some(deadline) = deadline.filter(|_| before != after) {

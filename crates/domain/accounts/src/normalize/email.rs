@@ -33,8 +33,8 @@ pub(super) fn canonicalize(value: &str, local_case_insensitive: bool) -> Result<
     Ok(address)
 }
 
-/// Whether two spellings of one address surely reach the same person. A mail server may keep `jeß@`
-/// apart from `jess@`, so a proof for one is none for the other.
+/// Whether two spellings of one address certainly reach the same mailbox. A mail server may
+/// distinguish `jeß@` from `jess@`, so verifying one does not verify the other.
 pub(crate) fn is_same_mailbox(one: &str, other: &str) -> bool {
     let local = |address: &str| {
         let (local, _) = address.trim().rsplit_once(AT_SIGNS)?;

@@ -1,4 +1,4 @@
-//! Text as a reader sees it: spellings that only keyboards and programs tell apart become equal.
+//! Folds text so that spellings which look the same to a reader become equal.
 //!
 //! People type identifiers on the keyboards of many countries, copy them from contact lists and
 //! chats, and let their phones correct them. So the text may contain invisible characters,
@@ -33,8 +33,8 @@ pub(super) fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || is_invisible(c))
 }
 
-/// Letters that keyboards write in two ways that look the same. Each pair has the unusual way
-/// first. Unicode's normal forms do not make the two equal.
+/// Letters that have two encodings which look the same. Each pair lists the unusual one first.
+/// Unicode normalisation does not unify them.
 const WRITTEN_TWICE: [(&str, &str); 10] = [
     // Malayalam letters for final consonants, and the Bengali one. Older keyboards write the
     // consonant, a virama and an invisible joiner.

@@ -1,5 +1,5 @@
-//! Verification codes: created for a purpose, and redeemed in one change with all that the purpose
-//! asks for. `settle::codes` has the events that end a code early.
+//! Verification codes. Each is created for a purpose, and redeeming it carries out that purpose
+//! atomically. `settle::codes` handles the changes that invalidate a code early.
 
 use holdfast_markers::planted;
 use holdfast_types::{
@@ -81,14 +81,14 @@ fn usable<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<Acc
     Ok(account)
 }
 
-/// Whether a code with this purpose may be for an identifier that the account lacks. One that also
-/// lets its holder in must not do so for an account that has an owner.
+/// Whether a code with this purpose may target an identifier that the account lacks. A code that
+/// also grants access may not, if the account already has an owner.
 fn may_add<V: View>(draft: &mut Draft<'_, V>, purpose: CodePurpose) -> Result<bool, Stop<V::Error>> {
     Ok(purpose.adds_identifier() && (!purpose.lets_in() || draft.credentials()?.is_empty()))
 }
 
-/// An account with a verified identifier has an owner, who may have mistyped another one, or added
-/// that of a stranger. So a code that is sent there must not let anyone in.
+/// If the account has a verified identifier, a code that grants access may not go to an unverified
+/// one. That may be mistyped, or belong to someone else.
 fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> Result<(), Refusal> {
     let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
     match purpose.lets_in() && has_owner && to.verification.is_none() {
@@ -97,8 +97,9 @@ fn require_trusted(account: &Account, to: &Identifier, purpose: CodePurpose) -> 
     }
 }
 
-/// Strangers can ask for codes, so a limit that refused one would block the owner. Codes that are
-/// no longer valid stay while there is room, so that a late redemption fails with the right reason.
+/// Evicts old codes instead of refusing new ones: anyone can request codes, so a refusal could lock
+/// the owner out. Invalid codes stay while there is room, so that a late redemption fails with the
+/// right reason.
 fn make_room(codes: &mut Vec<VerificationCode>, realm: &Realm, purpose: CodePurpose, log_clock: Millis) {
     if codes.len() >= VERIFICATION_CODES_MAX {
         let worth = |at: &usize| {
@@ -127,7 +128,7 @@ pub(super) fn redeem<V: View>(
         set_password(draft, *id, hash)?;
     }
     if !planted!("older-code-survives") {
-        // Each address of an account has to be verified by itself.
+        // Each address of an account must be verified separately.
         let is_alike = |other: &VerificationCode| {
             code.purpose != CodePurpose::Verify || other.identifier == code.identifier
         };
@@ -172,7 +173,7 @@ fn take<V: View>(
     Ok(taken)
 }
 
-/// The account's identifiers after that of the code is verified, and added if necessary.
+/// The account's identifiers after the code's identifier is verified, and added if necessary.
 fn identifiers_after<V: View>(
     draft: &mut Draft<'_, V>,
     account: &Account,
@@ -199,7 +200,8 @@ fn identifiers_after<V: View>(
         (None, Some(pending)) if may_add(draft, code.purpose)? => {
             let new = verified(pending, &code.method);
             let wanted = draft.check.pending(&new)?;
-            // New rules of the realm may read a phone number as one that the code did not go to.
+            // The realm's rules may have changed, and now parse the phone number as a different one
+            // from the one that received the code.
             if !has_hash(realm, &wanted.named.canonical, code.identifier) {
                 return Err(Stop::Refused(Refusal::VerificationCodeExpired));
             }
@@ -220,7 +222,7 @@ fn has_hash(realm: &Realm, identifier: &CanonicalIdentifier, hash: [u8; 32]) -> 
     hash_of_identifier(realm, identifier) == hash
 }
 
-/// A pending identifier as it is added.
+/// Converts a pending identifier into a verified one to add.
 fn verified(pending: &PendingIdentifier, method: &str) -> NewIdentifier {
     NewIdentifier {
         kind: pending.kind,

@@ -1,8 +1,9 @@
-//! Consent: the decisions of a person, and a key for each purpose while the consent holds.
+//! Consent: a person's decisions, and an encryption key for each purpose that the person consents
+//! to.
 //!
-//! A merge moves both to the survivor, with their origin, so that services can still read what they
-//! have encrypted. Undoing the merge moves them back. After both, an account has keys for exactly
-//! the purposes to which it consents.
+//! A merge moves decisions and keys to the survivor, marked with their origin, so that services can
+//! still decrypt their data. Undoing the merge moves them back. Either way, an account ends up with
+//! keys for exactly the purposes to which it consents.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
     }
     check.finish()?;
     let before = super::existing(draft)?;
-    // A merge of release 0.3.0 may have left such keys.
+    // A merge by release 0.3.0 may have left keys for withdrawn purposes.
     destroy_withdrawn(draft, id, &mut consents);
     match &new.key {
         Some((key_id, key)) => {
@@ -51,7 +52,8 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
         }
         None => {
             destroy(draft, id, &mut consents, |key| key.purpose == new.purpose);
-            // A backup may have a key that this state has lost, in a restore or with its secrets.
+            // A backup may contain a key that the current state has lost through a restore, or by
+            // discarding its secrets.
             if draft.has(Feature::RequestsInLedger) || draft.has_given_up_secrets()? {
                 draft.note(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
@@ -69,7 +71,7 @@ pub(super) fn record<V: View>(draft: &mut Draft<'_, V>, new: &NewConsent) -> Res
         origin: Origin::new(),
     };
     add(&mut consents, decision);
-    // No limit keeps a person from withdrawing.
+    // The limit applies only to grants: a withdrawal must always succeed.
     if new.key.is_some() {
         super::at_most(DECISIONS_MAX, "consents", consents.decisions.len())?;
     }
@@ -102,8 +104,8 @@ pub(super) fn withdraw_again<V: View>(
     Ok(Effect::new(ChangeKind::Updated, Some(before.clone()), before))
 }
 
-/// Replaces the decisions of the request's account by those of an import. Keys stay for as long as
-/// their consent holds without a break. `before` is `None` for a new account.
+/// Replaces the decisions of the request's account by those of an import. A key is kept as long as
+/// its consent was never withdrawn. `before` is `None` for a new account.
 pub(super) fn replace<V: View>(
     draft: &mut Draft<'_, V>,
     before: Option<Consents>,
@@ -138,7 +140,8 @@ pub(super) fn replace<V: View>(
     for purpose in granted(&after) {
         for key in new.consents.keys.iter().filter(|key| key.purpose == purpose) {
             if before.keys.iter().all(|old| old.id != key.id) {
-                // Services may have used the present key, so it stays for decrypting.
+                // Services may have encrypted data with the current key, so it is kept for
+                // decryption.
                 let is_replaced = |old: &&mut PurposeKey| {
                     old.purpose == purpose && old.origin.is_empty() && key.origin.is_empty()
                 };
@@ -179,7 +182,7 @@ fn granted(consents: &Consents) -> BTreeSet<String> {
     purposes
 }
 
-/// Destroys the keys of all other purposes.
+/// Destroys the keys of all purposes without consent.
 fn destroy_withdrawn<V: View>(draft: &mut Draft<'_, V>, holder: &AccountId, consents: &mut Consents) {
     let granted = granted(consents);
     destroy(draft, holder, consents, |key| !granted.contains(&key.purpose));
@@ -201,7 +204,7 @@ fn derived_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
     }
 }
 
-/// Removes keys, and notes each in the ledger.
+/// Removes keys, and records each in the erasure ledger.
 fn destroy<V: View>(
     draft: &mut Draft<'_, V>,
     holder: &AccountId,
@@ -223,8 +226,8 @@ fn destroy<V: View>(
 /// many.
 fn add(consents: &mut Consents, mut new: Decision) {
     let all = &mut consents.decisions;
-    // The order decides what holds, and a merge sorts by time. An earlier leader's clock may have
-    // been ahead.
+    // Keep times monotonic: the last decision wins, and a merge sorts by time. An earlier leader's
+    // clock may have been ahead.
     new.time = all.last().map_or(new.time, |last| new.time.max(last.time));
     let is_alike = |one: &Decision| one.purpose == new.purpose && one.origin == new.origin;
     if all.iter().filter(|one| is_alike(one)).count() >= DECISIONS_KEPT
@@ -265,7 +268,7 @@ pub(super) fn merge<V: View>(
     Ok(())
 }
 
-/// Returns to an account what its merge has moved, apart from keys that were destroyed since.
+/// Moves decisions and keys back to the merged account, except keys that were destroyed since.
 pub(super) fn undo_merge<V: View>(
     draft: &mut Draft<'_, V>,
     merged: &AccountId,
@@ -285,8 +288,9 @@ pub(super) fn undo_merge<V: View>(
         return Ok(());
     }
     origins(&mut back).for_each(|origin| drop(origin.pop()));
-    // If only the merged account consents, the survivor's key was made for its consent. Services
-    // have encrypted its data with that key since. No later undo moves a key with this origin away.
+    // If only the merged account consents, the survivor's key was created for that consent, and
+    // services have since encrypted that account's data with it. No later undo moves a key with
+    // this origin.
     let only_merged = &granted(&back) - &granted(&rest);
     for key in rest.keys.extract_if(.., |key| {
         key.origin.is_empty() && only_merged.contains(&key.purpose)
@@ -295,7 +299,7 @@ pub(super) fn undo_merge<V: View>(
         back.keys.push(PurposeKey { origin, ..key });
     }
     for (account, mut consents) in [(merged, back), (survivor, rest)] {
-        // A withdrawal of either account has destroyed the keys of both.
+        // A withdrawal by either account has destroyed the keys of both.
         for withdrawal in joint.iter().rev().filter(|one| !one.is_granted) {
             if consents.is_granted(&withdrawal.purpose) && consents.keys_for(&withdrawal.purpose).is_empty() {
                 let origin = Origin::new();

@@ -1,5 +1,5 @@
-//! Credentials: added, replaced as a whole, and revoked. They are stored in a row of their own. The
-//! account's row gets a new revision, so that the change has a place in the account's history.
+//! Credentials: added, replaced as a whole, and revoked. They are stored in a separate row. The
+//! account's row gets a new revision, so that the change appears in the account's history.
 
 use holdfast_types::{
     Account, AccountId, Credential, CredentialId, CredentialValue, Feature, FieldViolation, Millis, Refusal,
@@ -86,7 +86,8 @@ pub(crate) fn replace_credential<V: View>(
     Ok(changed(draft, account, credentials))
 }
 
-/// Gives a credential its next revision, with this value. `imported`: an import does that.
+/// Replaces a credential's value and increments its revision. `imported`: the value comes from an
+/// import.
 pub(super) fn replace(credential: &mut Credential, value: CredentialValue, now: Millis, imported: bool) {
     if !has_same_secrets(&credential.value, &value) {
         credential.last_use_time = None;
@@ -96,13 +97,13 @@ pub(super) fn replace(credential: &mut Credential, value: CredentialValue, now: 
     (credential.revision, credential.update_time, credential.value) = (credential.revision + 1, now, value);
 }
 
-/// Gives a password its next revision, which only has another hash or name.
+/// Increments a password's revision for a rehash or a rename. The password itself is the same.
 fn keep_password(credential: &mut Credential, value: CredentialValue, now: Millis) {
     credential.password_set = Some(credential.last_real_change());
     (credential.revision, credential.update_time, credential.value) = (credential.revision + 1, now, value);
 }
 
-/// Sets the password of the request's account. `id` is that of a first one.
+/// Sets the password of the request's account. `id` is used if the account has no password yet.
 pub(super) fn set_password<V: View>(
     draft: &mut Draft<'_, V>,
     id: CredentialId,
@@ -123,7 +124,8 @@ pub(super) fn set_password<V: View>(
     }
     let account = &draft.request.account;
     store(draft, account, credentials);
-    // Also a first one: a stranger may have signed up with this address, and logged in another way.
+    // Even a first password ends sessions: someone else may have signed up with this address, and
+    // logged in by another method.
     draft.end_sessions(account);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Expire: removes items of the realm that the index of expiries names. The entries come from a
-//! scan of an earlier state, so each item is judged again here.
+//! Expire: removes the realm's items that the expiry index lists as due. The entries come from a
+//! scan of an earlier state, so each item is checked again here.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId};

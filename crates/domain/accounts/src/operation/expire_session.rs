@@ -1,8 +1,7 @@
-//! ExpireSession: the visit of one session at its deadline. It reads no other item.
+//! ExpireSession: checks one session at its deadline. It reads no other item.
 //!
-//! A slide leaves the deadline where it is, and so writes one row. The visit then moves the
-//! deadline to the new expiry. So a session in steady use gets about one visit for each idle
-//! timeout.
+//! A slide does not move the deadline, so it writes only one row. This check moves the deadline to
+//! the new expiry instead. So a session in steady use is checked about once per idle timeout.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, ItemPlace, Millis};

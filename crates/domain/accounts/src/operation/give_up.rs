@@ -1,8 +1,8 @@
-//! Gives up secrets that can no longer be opened.
+//! Discards secrets that can no longer be decrypted, because their root key is lost.
 //!
-//! Nothing shows which factors the account had, and a service may keep one in an item. Without
-//! them, a mailed code or an external login alone would let someone in. So the same change
-//! restricts the account, until a caller removes that restriction by its name.
+//! The account's authentication factors are then unknown, and a service may have stored one in an
+//! item. Without them, an emailed code or an external login alone would grant access. So the same
+//! change restricts the account until a caller removes that restriction explicitly.
 
 use holdfast_types::{Account, AccountState, ExpiryIndex, ItemPlace, Refusal, Restriction};
 

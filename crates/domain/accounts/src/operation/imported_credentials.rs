@@ -1,8 +1,8 @@
 //! The credentials of an imported account, which are stored together with it.
 //!
-//! If the account exists, they replace its imported credentials of the same kind, in order. An
-//! import may be older than what the owner has done since. So it replaces nothing that was stored
-//! in another way, and it brings back nothing that was replaced or revoked.
+//! If the account exists, they replace its imported credentials of the same kind, in order. The
+//! owner may have changed credentials since the data was exported. So an import replaces only
+//! imported credentials, and never restores one that was replaced or revoked.
 
 use holdfast_types::{Credential, CredentialValue, Millis, Totp};
 
@@ -55,7 +55,7 @@ fn merged(
 ) -> Vec<Credential> {
     let mut after = before.to_vec();
     for (at, ImportedCredential { id, new }) in imported.iter().enumerate() {
-        // With this id, an earlier attempt of the import has stored it.
+        // A matching id means that an earlier attempt of this import stored the credential.
         let is_stored = |one: &Credential| one.id == *id || is_same(&one.value, &new.value);
         if before.iter().any(is_stored) || is_outdated(&new.value) {
             continue;

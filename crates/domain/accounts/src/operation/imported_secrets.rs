@@ -1,5 +1,6 @@
-//! Credentials, logins and consents that come whole: from an export, or from a mirror's source.
-//! Unlike other imported credentials, they replace all that the account has.
+//! Imports the complete credentials, login activity and consents of an account, from an export or a
+//! mirror's source. Unlike other imported credentials, they replace everything that the account
+//! has.
 
 use holdfast_types::{Credential, CredentialValue, LoginActivity};
 
@@ -8,7 +9,7 @@ use crate::draft::{Draft, Stop};
 use crate::secrets::{has_same_secrets, highest_uses, raise_use, uses};
 use crate::{Context, NewAccount, NewSecrets, Row, RowKey, View, hash, kind};
 
-/// Writes the rows that differ. Those of an account that `is_new` are not read.
+/// Writes the rows that differ. If the account `is_new`, no stored rows are read.
 pub(super) fn store<V: View>(
     draft: &mut Draft<'_, V>,
     new: &NewAccount,
@@ -35,7 +36,8 @@ pub(super) fn store<V: View>(
     Ok(super::consent::replace(draft, consents, secrets)?)
 }
 
-/// The credentials of the item. Those that the account has keep their ids, places and uses.
+/// The credentials of the import item. Those that the account already has keep their ids, order and
+/// usage.
 fn credentials(
     ctx: &Context<'_>,
     had: &[Credential],
@@ -51,7 +53,7 @@ fn credentials(
         let highest = highest_uses(uses(ctx.realm, had).chain(uses(ctx.realm, &has)));
         raise_use(ctx.realm, &mut has, &highest);
     }
-    // One that the item names by its id is not for another to take.
+    // Reserve the credentials that the item names by id, so that no other one is matched to them.
     let (mut named, mut others): (Vec<_>, Vec<_>) =
         had.iter().partition(|old| has.iter().any(|one| one.id == old.id));
     for (at, one) in has.iter_mut().enumerate() {
@@ -71,17 +73,17 @@ fn credentials(
     has
 }
 
-/// The stored credential with the value and the name of the new one.
+/// Updates a stored credential with the value and the name of the new one.
 fn succeed(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential {
     let (mut next, mut value) = (old.clone(), new.value.clone());
-    // Logins set these flags without a change that the source could follow.
+    // Logins set these flags without a change event, so the source may not know of them.
     if let (CredentialValue::Passkey(old), CredentialValue::Passkey(new)) = (&old.value, &mut value)
         && old.raw_id == new.raw_id
     {
         new.details.backup_state = new.details.backup_state.or(old.details.backup_state);
         new.details.user_verified = new.details.user_verified.max(old.details.user_verified);
     }
-    // Release 0.4.0 has copied hashes without their labels.
+    // Release 0.4.0 copied hashes without their labels.
     if let (CredentialValue::PasswordHash(old), CredentialValue::PasswordHash(new)) = (&old.value, &mut value)
         && old.0 == hash::unlabelled(&new.0)
     {
@@ -94,7 +96,8 @@ fn succeed(ctx: &Context<'_>, old: &Credential, new: &Credential) -> Credential 
     next
 }
 
-/// Logins are no changes, so a source that follows the realm may know only earlier ones.
+/// Keeps the later logins. Logins produce no change events, so a source that follows the realm may
+/// know only earlier ones.
 fn later_logins(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
     let mut later = stored.clone();
     for (last, new_last) in [

@@ -14,7 +14,7 @@ pub(super) fn place<V: View>(
 ) -> Result<Effect, Stop<V::Error>> {
     draft.check.new_held_case("case_reference", case_reference);
     draft.check.finish()?;
-    // An account that waits for its purge can be held, too.
+    // A legal hold can also be placed on an account that is pending deletion.
     let before = super::existing(draft)?;
     let mut after = before.clone();
     let holds = &mut after.legal_holds;

@@ -1,4 +1,4 @@
-//! The operations of [`Lifecycle`], each in the file of its subject.
+//! Dispatches the operations of [`Lifecycle`] to their modules.
 
 use super::{legal_hold, merge, purge, restriction};
 use crate::draft::{Draft, Effect, Stop};

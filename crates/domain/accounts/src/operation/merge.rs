@@ -56,8 +56,8 @@ pub(super) fn merge<V: View>(
     move_fields(&mut after, &mut remains);
     let own = codes(&survivor.restrictions);
     for earlier in &mut all_remains {
-        // What an earlier merge had brought was lifted, so the same code is now another
-        // restriction.
+        // Forget restrictions from earlier merges that were lifted since. The same code now means a
+        // different restriction.
         earlier.moved.restrictions.retain(|code| own.contains(code));
         note_brought(
             &mut earlier.moved.restrictions_as_moved,
@@ -96,8 +96,7 @@ fn mergeable<V: View>(draft: &mut Draft<'_, V>, id: &AccountId) -> Result<Accoun
     if !account.legal_holds.is_empty() {
         return forbidden(MergeObstacle::LegalHold);
     }
-    // Accounts were merged into this one, and the data with which that can be undone would have to
-    // move, too.
+    // Other accounts were merged into this one, and their undo data would have to move, too.
     if !draft.as_stored::<kind::Remains>(id)?.is_empty() {
         return forbidden(MergeObstacle::HasMerges);
     }
@@ -158,8 +157,8 @@ fn move_fields(survivor: &mut Account, remains: &mut Remains) {
         .clone_from(&survivor.restrictions);
 }
 
-/// What a later merge has brought to the survivor was not set on it, so it is not about an account
-/// that was merged earlier. `noted` are the restrictions of which that is known.
+/// Records in an earlier merge's `noted` list the restrictions that a later merge has moved to the
+/// survivor. They were not set on the survivor, so undoing the earlier merge must not copy them.
 fn note_brought(noted: &mut Vec<Restriction>, before: &[Restriction], after: &[Restriction]) {
     for new in after.iter().filter(|new| !before.contains(new)) {
         let old = before.iter().find(|old| old.code == new.code);
@@ -198,7 +197,7 @@ pub(super) fn undo<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::
         .iter()
         .position(|remains| remains.account.id == before.id);
     let (Some(at), Some(survivor)) = (at, draft.account_named(&merge.survivor)?) else {
-        // The survivor was purged, and with it the data with which the merge could be undone.
+        // The survivor was purged, and the undo data with it.
         return forbidden(MergeObstacle::Final);
     };
     items::undo_merge(draft, &before.id, &survivor.id)?;
@@ -237,7 +236,8 @@ fn return_credentials<V: View>(
         store_sorted(draft, survivor, kept);
     }
     credentials.extend(back);
-    // Read, although there are none, so that the account gets what the survivor remembers.
+    // The account has no credentials, but reading them makes it inherit the survivor's retired
+    // secrets.
     draft.credentials()?;
     if !credentials.is_empty() {
         store_sorted(draft, &remains.account.id, credentials);
@@ -245,8 +245,8 @@ fn return_credentials<V: View>(
     Ok(())
 }
 
-/// The account after the merge is undone. Removes from the survivor what goes back. `others` are
-/// the accounts that stay merged into it.
+/// Returns the account as it is after the undo, and removes its data from the survivor. `others`
+/// are the accounts that stay merged into the survivor.
 fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], merge_time: Millis) -> Account {
     let Remains {
         mut account, moved, ..
@@ -270,7 +270,7 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
     for one in std::mem::take(&mut survivor.restrictions) {
         let goes_back = moved.restrictions.contains(&one.code);
         let mut as_moved = moved.restrictions_as_moved.iter();
-        // Earlier releases did not note the survivor's own restrictions.
+        // Earlier releases did not record the survivor's own restrictions.
         let is_set_anew = match as_moved.find(|then| then.code == one.code) {
             Some(then) => *then != one,
             None => !goes_back && one.create_time >= merge_time,
@@ -279,7 +279,7 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
         if !goes_back || is_set_anew {
             survivor.restrictions.push(one.clone());
         } else if let Some(other) = others.iter_mut().find(has_code) {
-            // It stays for that account, and leaves with it.
+            // The restriction now belongs to that other merge, and moves back if that is undone.
             other.moved.restrictions.insert(one.code.clone());
             survivor.restrictions.push(one.clone());
         }
@@ -291,8 +291,8 @@ fn returned(survivor: &mut Account, remains: Remains, others: &mut [Remains], me
     account
 }
 
-/// Deletes the data with which the merge can be undone, once the time for that is over. The account
-/// itself does not change.
+/// Deletes the undo data of a merge once its deadline has passed. The account itself does not
+/// change.
 pub(super) fn end<V: View>(draft: &mut Draft<'_, V>, deadline: Millis) -> Result<Effect, Stop<V::Error>> {
     draft.check.finish()?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;

@@ -1,7 +1,7 @@
-//! Mirror: makes an account equal to what its source has.
+//! Mirror: makes an account equal to its row in the source database.
 //!
-//! The result does not depend on earlier items, so a user can be copied any number of times. A
-//! comparison makes the same plan, and only reports what that would change. So the two agree.
+//! The operation is idempotent, so a user can be copied any number of times. A comparison builds
+//! the same plan, and only reports what it would change. So copying and comparing always agree.
 
 mod parts;
 
@@ -20,9 +20,9 @@ use crate::{
     ChangeKind, Mirroring, NewAccount, NewVerification, Past, Row, RowKey, SourceRow, View, event, kind,
 };
 
-/// The code of the restriction of an account whose row cannot be imported.
+/// The restriction code for an account whose source row cannot be imported.
 const UNREADABLE: &str = "source_unreadable";
-/// The code of the restriction of an account that its source has deleted.
+/// The restriction code for an account that was deleted in the source.
 const DELETED: &str = "source_deleted";
 
 pub(crate) fn mirror<'a, V: View>(
@@ -48,7 +48,7 @@ pub(crate) fn mirror<'a, V: View>(
             SourceRow::Present(row) => lacks_a_use(&draft.credentials()?, &row.0),
             _ => false,
         };
-        // A ban that has run out may stay for a while, on either side.
+        // Either database may keep an expired restriction for a while.
         let in_force = |account: &Account| {
             let mut account = account.clone();
             account.restrictions.retain(|one| one.stands_at(draft.ctx.now));
@@ -82,7 +82,7 @@ pub(crate) fn mirror<'a, V: View>(
     })
 }
 
-/// Whether the source would accept a recovery code that was used here. No mirror can mend that.
+/// Whether the source would accept a recovery code that was used here. Mirroring cannot fix that.
 fn lacks_a_use(stored: &[Credential], new: &NewAccount) -> bool {
     let used = |value: &CredentialValue| match value {
         CredentialValue::RecoveryCodes(codes) => codes.iter().filter_map(|code| code.use_time).count(),
@@ -93,7 +93,7 @@ fn lacks_a_use(stored: &[Credential], new: &NewAccount) -> bool {
     there.is_some_and(|there| stored.iter().any(|one| used(&one.value) > used(there)))
 }
 
-/// Ends a comparison.
+/// Finishes a comparison: rejects the request with the differing fields, if there are any.
 fn require_equal<V: View>(
     draft: &mut Draft<'_, V>,
     found: Option<&Account>,
@@ -150,7 +150,7 @@ fn differing_parts<V: View>(
     })
 }
 
-/// A part of an account, and why it lacks an identifier of the item.
+/// A value, and the refusal if one of the item's identifiers had to be left out.
 type Partly<T> = (T, Option<Refusal>);
 
 fn present<'a, V: View>(
@@ -181,7 +181,7 @@ fn present<'a, V: View>(
     let had = found.map_or(&[][..], |found| &found.identifiers);
     let (identifiers, refusal) = available(draft, had, &wanted)?;
     let mut after = record_of(draft, new, identifiers);
-    // The source may keep a ban that is over. It would come and go with each copy.
+    // The source may keep an expired restriction. Drop it, or each copy would add it again.
     after
         .restrictions
         .retain(|one| one.stands_at(draft.ctx.log_clock));
@@ -217,7 +217,7 @@ fn available<V: View>(
     }
 }
 
-/// Keeps what a source usually does not know: when and how the unchanged parts came about.
+/// Keeps the metadata of unchanged fields, such as their times, which a source usually lacks.
 fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
     (after.revision, after.create_time, after.update_time) =
         (found.revision, found.create_time, found.update_time);
@@ -260,8 +260,9 @@ fn keep_history(found: &Account, after: &mut Account, wanted: &[Wanted<'_>]) {
     }
 }
 
-/// The source may give identifiers and passkeys to someone else at once, so the account keeps none.
-/// It may also have banned the user unseen, so undeleting the account must not make it active.
+/// Handles a user that the source has deleted. The source may reassign identifiers and passkeys at
+/// once, so the account keeps none. It may also have banned the user before the deletion, so
+/// undeleting the account must not make it active.
 fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
     revoke_all(draft, found)?;
     let deletion = Deletion {
@@ -277,7 +278,8 @@ fn absent<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account,
     Ok(restricted(after, DELETED, draft.ctx.now))
 }
 
-/// The source has the user, so no deletion may lead to a purge.
+/// Handles a source row that cannot be imported. The user still exists there, so a pending deletion
+/// must not lead to a purge.
 fn unreadable<V: View>(draft: &mut Draft<'_, V>, found: &Account) -> Result<Account, Stop<V::Error>> {
     revoke_all(draft, found)?;
     let after = Account {

@@ -108,7 +108,8 @@ fn check_etag<V: View>(
     let Some(etag) = etag.filter(|etag| *etag != revision.to_string()) else {
         return Ok(());
     };
-    // A stale etag never matches again, so its result needs no record. This one may match later.
+    // A stale etag never matches again, so its rejection needs no record. An etag that is ahead may
+    // match later, so its refusal is recorded.
     if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has(Feature::EtagsAhead) {
         return Err(Stop::Refused(Refusal::EtagAhead { current: revision }));
     }
@@ -160,7 +161,8 @@ fn restrictions<V: View>(
         }
         restriction
     };
-    // A job that writes whole accounts does not know this code, and would let everybody in.
+    // Keep this restriction: a job that overwrites whole accounts does not know of it, and would
+    // unlock every affected account.
     let stays = before
         .iter()
         .map(|one| &one.code)

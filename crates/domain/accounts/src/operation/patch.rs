@@ -86,8 +86,8 @@ pub(super) fn patch<V: View>(
     })
 }
 
-/// Reads a text as a number, or as true or false, if the account has one. A table without types has
-/// only texts, and must not turn the number 7 into the text `7`.
+/// Converts a text to a number or a boolean if the existing attribute has that type. An untyped
+/// table has only texts, and must not turn the number 7 into the text `7`.
 fn of_same_type(had: &AttributeValue, new: AttributeValue) -> AttributeValue {
     let read = match (had, &new) {
         (AttributeValue::Int64(_), AttributeValue::String(text)) => {

@@ -16,7 +16,7 @@ pub(crate) fn privacy<V: View>(draft: &mut Draft<'_, V>, change: &Privacy) -> Re
     }
 }
 
-/// A scan has chosen the account on an earlier state, so it is judged again here.
+/// A scan of an earlier state selected the account, so it is checked again here.
 fn retain<V: View>(draft: &mut Draft<'_, V>, may_delete: bool) -> Result<Effect, Stop<V::Error>> {
     let (before, ctx) = (super::existing(draft)?, draft.ctx);
     let rules = &ctx.realm.config.retention;

@@ -66,7 +66,7 @@ pub(super) fn purge_now<V: View>(
     erase(draft, before, Some(deletion))
 }
 
-/// Repeats a purge in a restored state. A merged account goes with its survivor.
+/// Re-applies a purge after a restore. A merged account is purged with its survivor.
 pub(super) fn purge_again<V: View>(draft: &mut Draft<'_, V>) -> Result<Effect, Stop<V::Error>> {
     let now = draft.ctx.now;
     let deletion = Some(Deletion {
@@ -101,7 +101,7 @@ fn erase<V: View>(
         deletion,
         ..before.emptied()
     };
-    // The claims on its passkeys end with the credentials that were read.
+    // Reading the credentials makes `settle` delete the claims on the account's passkeys.
     draft.credentials()?;
     // These rows are deleted even if they do not exist now: a login could be recorded before this
     // plan is applied, and must not outlive the account.

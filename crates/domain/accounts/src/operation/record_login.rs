@@ -1,7 +1,7 @@
 //! RecordLogin and CompleteLogin: store the last logins to an account, which recovery codes, time
 //! steps and passkey signatures they used up, and their sessions. The account's row does not
 //! change, so neither does its etag. The exceptions are a lock after too many failures, and a
-//! recovery code during a move.
+//! recovery code during a migration from another database.
 //!
 //! Logins may be reported late, and so out of order.
 
@@ -24,7 +24,7 @@ pub(crate) fn record_login<'a, V: View>(
     draft: &mut Draft<'a, V>,
     login: &'a Login,
 ) -> Result<Effect, Stop<V::Error>> {
-    // Nothing about a session may keep a failure from being counted.
+    // A failed login stores no session, so a session error cannot keep it from being counted.
     let stores = login.succeeded || planted!("failed-login-stores-its-session");
     let session = login.session.as_deref().filter(|_| stores);
     draft.check.login(login);
@@ -45,7 +45,7 @@ pub(crate) fn record_login<'a, V: View>(
     let before = draft.as_planned::<kind::Activity>(id)?;
     let mut activity = before.clone();
     use_credentials(draft, login, attempt.time, &mut activity)?;
-    // An attempt from a wrong future would keep failures from being counted until then.
+    // An attempt with a time in the future would keep failures from being counted until then.
     let latest = draft.ctx.now.plus(CLOCK_SKEW_MS_MAX);
     for last in [&mut activity.last_success, &mut activity.last_failure] {
         if let Some(last) = last.as_mut().filter(|last| last.time > latest) {
@@ -58,7 +58,8 @@ pub(crate) fn record_login<'a, V: View>(
     if activity != before {
         draft.put(RowKey::Activity(id.clone()), Row::Activity(activity));
     }
-    // The other database of a move must not accept this code again, so it needs a change to follow.
+    // During a migration, the other database must not accept this code again, so it needs a change
+    // event to follow.
     let is_followed = draft.ctx.realm.config.mirror.is_some()
         && (login.used.as_ref()).is_some_and(|used| matches!(used.what, Use::RecoveryCode { .. }));
     let effect = if is_too_many {
@@ -82,7 +83,7 @@ pub(crate) fn record_login<'a, V: View>(
     })
 }
 
-/// The account with the restriction for too many failures, if it can get that.
+/// The account with a lockout restriction for too many failures. `None` if it cannot be locked.
 fn locked_out(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let config = &ctx.realm.config;
     // An account that waits for its purge cannot be used anyway.
@@ -97,7 +98,7 @@ fn locked_out(ctx: &Context<'_>, account: &Account) -> Option<Account> {
     let restriction = Restriction {
         code: LOCKED_OUT.into(),
         create_time: ctx.now,
-        // Restrictions end by the sure time. A lockout must not last longer because of that.
+        // Restrictions expire by the sure time, which may lag. That must not extend a lockout.
         expire_time: Some(
             ctx.now
                 .minus(ctx.doubt.unconfirmed_ms)

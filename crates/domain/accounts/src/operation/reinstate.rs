@@ -1,6 +1,6 @@
-//! Reinstate: a restore repeats a deletion, its undoing, changes of legal holds, restrictions,
-//! revocations and removals of identifiers. These were allowed when they happened, so neither a
-//! deadline nor a limit refuses them now.
+//! Reinstate: a restore re-applies deletions, undeletions, changes of legal holds, restrictions,
+//! revocations and removals of identifiers. These were allowed when they happened, so no deadline
+//! or limit refuses them now.
 
 use holdfast_types::{CaseId, LegalHold};
 
@@ -52,8 +52,8 @@ pub(super) fn reinstate<V: View>(
         (Some(_), None) => ChangeKind::Undeleted,
         _ if has_revoked => ChangeKind::CredentialsChanged,
         _ if after.identifiers != before.identifiers => ChangeKind::IdentifiersChanged,
-        // An undoing is a change even if the deletion came after the restored moment. Otherwise a
-        // rule for retention would find the account inactive, and delete it again.
+        // An undeletion counts as a change even if the deletion came after the restored point in
+        // time. Otherwise a retention rule would find the account inactive, and delete it again.
         _ if after == before && later.deletion != Some(None) => return Ok(Effect::none(before)),
         _ => ChangeKind::Updated,
     };

@@ -66,7 +66,7 @@ pub(crate) fn restore<'a, V: View>(
     Ok(effect)
 }
 
-/// Gives identifiers, attributes and restrictions the times and actors that the past names.
+/// Sets the times and actors of identifiers, attributes and restrictions from `past`.
 pub(super) fn date_parts(account: &mut Account, identifiers: &[Wanted<'_>], past: &Past) {
     let identifier_times: BTreeMap<Vec<u8>, Millis> = identifiers
         .iter()

@@ -1,4 +1,4 @@
-//! Restrictions, one by one: added, removed, and ended when their time is over.
+//! Adds, removes and expires individual restrictions.
 //!
 //! An account has one deadline for all its restrictions: the earliest end. When it passes, Holdfast
 //! sends EndRestrictions, which removes all restrictions that have ended.
@@ -53,8 +53,9 @@ pub(super) fn remove<V: View>(
     Ok(Effect::new(ChangeKind::Updated, Some(before), after))
 }
 
-/// A caller with the etag knows of a pending deletion, so that does not stop it. It can then ban an
-/// account before it undeletes it, and the account is never active in between.
+/// The account to restrict. A pending deletion is no obstacle if the caller sends the etag, and so
+/// knows of it. The caller can then restrict the account before undeleting it, so that it is never
+/// active in between.
 fn restrictable<V: View>(draft: &mut Draft<'_, V>, etag: Option<&str>) -> Result<Account, Stop<V::Error>> {
     if etag.is_none() {
         return super::changeable(draft, None);
@@ -106,7 +107,7 @@ fn put(account: &mut Account, new: Restriction) {
 /// Adds a restriction, unless the account has one with this code that lasts at least as long.
 /// Returns whether it did. Only a caller that names a restriction may shorten it.
 pub(super) fn extend(account: &mut Account, new: Restriction) -> bool {
-    // No end is later than any.
+    // A restriction without an expiry outlasts all others.
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     let mut stands = account.restrictions.iter();
     let is_covered = stands.any(|old| old.code == new.code && end(old) >= end(&new));

@@ -1,8 +1,8 @@
-//! Tidy: one step of a pass over an account's items. It removes the rows of those that have expired
-//! or were deleted with their collection, and moves others after a merge.
+//! Tidy: one step of the cleanup of an account's items. It removes the rows of items that have
+//! expired or were deleted with their collection, and moves items after a merge.
 //!
-//! The step's items come from a scan of an earlier state, so each is judged again here. An item
-//! that was written since has asked for a pass of its own.
+//! The step's items come from a scan of an earlier state, so each is checked again here. An item
+//! that was written since has scheduled another cleanup if it needs one.
 
 use holdfast_markers::reached;
 use holdfast_types::{AccountId, Item, Moving, Refusal};
@@ -11,8 +11,8 @@ use crate::draft::{Draft, Effect, Stop};
 use crate::items::{earliest, needs_tidying};
 use crate::{ItemKey, Tidy, View};
 
-/// The pause between two passes over a full collection whose items wait for a confirmation of the
-/// time.
+/// The delay between two cleanups of a full collection whose items cannot be removed until the log
+/// clock is confirmed.
 const LOOK_AGAIN_MS: u64 = 10_000;
 
 pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Effect, Stop<V::Error>> {
@@ -27,7 +27,7 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
     let inventory = draft.inventory(id).clone();
     let is_unchanged = inventory.revision == step.revision + 1;
     let destination = inventory.moving.as_ref().and_then(Moving::destination);
-    // A scan from before a move began has not looked for the items that move.
+    // A scan that started before a move did not look for the items to move.
     if inventory.due.is_none() || inventory.visited != step.after || (destination.is_some() && !is_unchanged)
     {
         reached!("items.step-outdated");
@@ -63,7 +63,7 @@ pub(crate) fn tidy<V: View>(draft: &mut Draft<'_, V>, step: &Tidy) -> Result<Eff
         next = earliest(next, expire_time.filter(|_| !is_gone));
     }
     let changed = draft.inventory_mut(id);
-    // The realm has an index for its expiries, and `end_pass` sees what else was deleted.
+    // The realm's items expire through its index, and `end_pass` checks for other deleted items.
     changed.soonest = earliest(changed.soonest, next).filter(|_| !id.is_realm());
     changed.visited.clone_from(&step.through);
     if step.through.is_none() {
@@ -99,7 +99,7 @@ fn end_pass<V: View>(draft: &mut Draft<'_, V>, id: &AccountId, destination: Opti
     let inventory = draft.inventory_mut(id);
     inventory.due = None;
     let has_deleted = inventory.collections.values().any(|tally| tally.deleted > 0);
-    // An item that is only hidden stays until it has certainly expired.
+    // An item that has expired only by the unconfirmed log clock is kept until that is confirmed.
     let soonest = inventory.soonest.and_then(|time| match time <= now {
         true => earliest(Some(time.plus(unconfirmed_ms)), look_again),
         false => Some(time),

@@ -3,8 +3,8 @@
 //! A condition that fails is a refusal, and so is recorded. Unlike the etag of an account, it could
 //! hold later: an absent item can be created, and an existing one can expire.
 //!
-//! Each account is a [`Party`], whether the request has one or many. All of them pass a stage
-//! before any enters the next, and their rows are those of one plan.
+//! Each account in the transaction is a [`Party`]. All parties complete a stage before any starts
+//! the next, and their rows are written in one plan.
 
 mod sessions;
 mod steps;
@@ -20,11 +20,11 @@ use crate::{
     ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartDone, Transaction, View, record_bytes,
 };
 
-/// The most that one transaction may replace or delete under a legal hold. The copies are part of
-/// its log entry, for which all other writes wait.
+/// The maximum bytes that one transaction may replace or delete under a legal hold. The copies are
+/// part of its log entry, which delays all other writes.
 const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most that it may write again, for the same reason: values that it takes or whose expiry
-/// changes, and the records of the accounts that its parts update.
+/// The maximum bytes that one transaction may rewrite, for the same reason: values that it takes or
+/// whose expiry it changes, and the records of the accounts that its parts update.
 const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
@@ -36,7 +36,7 @@ pub(crate) fn transact<'a, V: View>(
         .transaction(transaction, draft.request.account.is_realm());
     draft.check.finish()?;
     let (parties, mut progress) = (parties(draft, transaction)?, Progress::default());
-    // Before anything can be refused, so that the rows that need files are fetched together.
+    // Read all rows before anything can be refused, so that disk reads are batched.
     each(&parties, |party| party.read(draft))?;
     each(&parties, |party| party.check(draft))?;
     // Deletes and takes come first, so that a unique key can go from one account to another.
@@ -47,7 +47,8 @@ pub(crate) fn transact<'a, V: View>(
         draft.make_room_for(&key)?;
     }
     super::at_most(HELD_BYTES_MAX, "held_bytes", draft.held_item_bytes() as usize)?;
-    // After all steps, so that a transaction may add one item and delete another.
+    // Limits are checked after all steps, so that a transaction may add one item and delete
+    // another.
     each(&parties, |party| {
         Ok(party
             .steps()
@@ -71,7 +72,8 @@ pub(crate) fn transact<'a, V: View>(
     let creation = parties
         .iter()
         .find_map(|party| Some((party, party.transaction.create.as_deref()?)));
-    // Last, so that a wrong invitation does not show which identifiers are in use.
+    // Create the account last, so that an invalid invitation does not reveal which identifiers are
+    // in use.
     let effect = if let Some((party, new)) = creation {
         super::create(draft, new).map_err(|stop| party.named_in(stop))?
     } else if transaction.changes_account() {
@@ -131,7 +133,8 @@ fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId
         draft.require_items_at_rest(&owner)?;
         let is_visible = !draft.inventory(&owner).is_set_aside
             && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
-        // An undone merge or a corrected clock brings other keys back, so a delete reaches them.
+        // A delete also applies to hidden keys, because an undone merge or a clock correction would
+        // bring them back.
         if is_visible || step.action == ItemAction::Delete {
             return Ok(owner);
         }
@@ -140,7 +143,7 @@ fn owner<V: View>(draft: &mut Draft<'_, V>, step: &ItemStep) -> Result<AccountId
     Err(Refusal::Item { index, obstacle }.into())
 }
 
-/// Takes all parties through a stage. A refusal names its part.
+/// Runs one stage for all parties. A refusal names its part.
 fn each<E>(
     parties: &[Party<'_>],
     mut stage: impl FnMut(&Party<'_>) -> Result<(), Stop<E>>,
@@ -154,7 +157,7 @@ fn each<E>(
 struct Party<'t> {
     /// Its position, if the transaction has parts.
     part: Option<u32>,
-    /// As it is stored.
+    /// The account's id in its stored spelling.
     id: AccountId,
     transaction: &'t Transaction,
     /// The item of each step.
@@ -176,7 +179,7 @@ impl<'t> Party<'t> {
         }
     }
 
-    /// Makes a refusal name this part.
+    /// Adds this part's position to a refusal.
     fn named_in<E>(&self, stop: Stop<E>) -> Stop<E> {
         match (stop, self.part) {
             (Stop::Refused(refusal), Some(part)) => {
@@ -213,7 +216,7 @@ impl<'t> Party<'t> {
         }
         let (standing, transaction) = (self.standing(draft)?, self.transaction);
         let state = standing.state();
-        // Only the delete of a key that is set aside leads to a merged account.
+        // A merged account is accepted only when deleting a key that the merge has set aside.
         if !(transaction.by_key && state == AccountState::Merged) {
             require_usable(Some(state))?;
         }
@@ -238,13 +241,15 @@ impl<'t> Party<'t> {
         let current = standing.revision;
         draft.require_items_at_rest(&self.id)?;
         match super::check_etag(draft, current, transaction.etag.as_deref()) {
-            // Only a refusal can name its part. Callers get the same error for both.
+            // Only a refusal can name its part, so use one instead of a rejection. Callers see the
+            // same error.
             Err(_) if self.part.is_some() => return Err(Refusal::EtagAhead { current }.into()),
             checked => checked?,
         }
         for (index, step, key) in self.steps() {
             if step.condition != ItemCondition::Any {
-                // A logout must also end a session that is only hidden.
+                // A logout must also end a session that has expired only by the unconfirmed log
+                // clock.
                 let item = match (&step.action, &step.condition) {
                     (ItemAction::Delete, ItemCondition::Present | ItemCondition::Etag(_)) => {
                         draft.item_or_hidden(key)?
@@ -258,7 +263,7 @@ impl<'t> Party<'t> {
         Ok(())
     }
 
-    /// Carries out the deletes and takes, or all other steps.
+    /// Runs the deletes and takes if `deletes` is set, otherwise all other steps.
     fn act<V: View>(
         &self,
         draft: &mut Draft<'_, V>,
@@ -282,13 +287,13 @@ impl<'t> Party<'t> {
         Ok(())
     }
 
-    /// Changes the fields of a part's account, and notes the part's result.
+    /// Changes the fields of a part's account, and records the part's result.
     fn update<V: View>(
         &self,
         draft: &mut Draft<'_, V>,
         progress: &mut Progress,
     ) -> Result<(), Stop<V::Error>> {
-        // Only a new account is absent by now.
+        // At this point, an account is absent only if the transaction creates it.
         let mut revision = draft.open_items(&self.id)?.map_or(1, |account| account.revision);
         if let Some(update) = &self.transaction.update {
             let before = draft.account_named(&self.id)?.ok_or(Refusal::AccountNotFound)?;

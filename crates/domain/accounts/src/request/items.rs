@@ -23,7 +23,8 @@ pub struct Transaction {
     pub identifiers: Option<ChangeIdentifiers>,
     /// The steps. All their conditions are checked before the first action.
     pub steps: Vec<ItemStep>,
-    /// Whether the only step names no account. Its item is the realm's, or has a unique key.
+    /// Whether the single step names no account: its item belongs to the realm, or has a unique
+    /// key.
     pub by_key: bool,
     /// The accounts of a transaction that names several. Its other fields are empty then.
     pub parts: Vec<Part>,
@@ -34,7 +35,7 @@ pub struct Transaction {
 pub struct Part {
     /// The account, or the realm. `None`: the part creates the account of the request.
     pub account: Option<AccountId>,
-    /// What it does. It has neither identifiers nor parts.
+    /// The part's transaction. It has neither identifier changes nor nested parts.
     pub transaction: Transaction,
 }
 
@@ -73,7 +74,7 @@ pub struct ItemStep {
     pub place: ItemPlace,
     /// What must be true of the item.
     pub condition: ItemCondition,
-    /// What happens to it.
+    /// The action on the item.
     pub action: ItemAction,
 }
 
@@ -119,13 +120,13 @@ impl ItemStep {
 /// Where a step is in the request's message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepPath {
-    /// It is the whole request.
+    /// The step is the whole request.
     Alone,
     /// At this position of `conditions`.
     Condition(usize),
     /// At this position of `writes`.
     Write(usize),
-    /// It is the `session` of a login.
+    /// The step is the `session` of a login.
     Session,
 }
 
@@ -138,7 +139,8 @@ impl StepPath {
         }
     }
 
-    /// The path of one of the step's fields. A request about one item has `name` for two of them.
+    /// The path of one of the step's fields. In a single-item request, the collection and the key
+    /// are both in `name`.
     pub fn field(self, field: &str) -> String {
         match self {
             StepPath::Alone if matches!(field, "collection" | "key") => "name".to_owned(),
@@ -153,78 +155,78 @@ impl StepPath {
 /// What must be true of an item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ItemCondition {
-    /// Nothing.
+    /// No condition.
     Any,
-    /// It does not exist.
+    /// The item does not exist.
     Absent,
-    /// It exists.
+    /// The item exists.
     Present,
-    /// It exists and has this etag.
+    /// The item exists and has this etag.
     Etag(String),
-    /// It exists and has this value.
+    /// The item exists and has this value.
     Value(ItemValue),
 }
 
 /// What happens to an item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ItemAction {
-    /// Nothing.
+    /// Leaves the item unchanged.
     Keep,
-    /// It gets a value.
+    /// Creates or overwrites the item.
     Put {
         /// The value.
         value: ItemValue,
         /// When it expires.
         expiry: Expiry,
-        /// Its update time, if it comes back from an export.
+        /// The item's update time, if it is restored from an export.
         restored: Option<Millis>,
-        /// What lets it make a session.
+        /// The account's session stamp, which is needed to create a session.
         stamp: Option<SessionStamp>,
-        /// Whether that session is one of a login, although the request is none.
+        /// Whether to treat the session as a login's, although the request is not a login.
         is_login: bool,
     },
-    /// It must exist, and keeps what is not given.
+    /// Updates an existing item. Omitted fields are unchanged.
     Update {
         /// The new value.
         value: Option<ItemValue>,
-        /// The new expiry. [`Expiry::Default`] keeps the one that it has.
+        /// The new expiry. [`Expiry::Default`] keeps the current one.
         expiry: Expiry,
     },
-    /// It is deleted, if it exists.
+    /// Deletes the item, if it exists.
     Delete,
-    /// It is returned and deleted.
+    /// Returns the item and deletes it.
     Take,
-    /// Its number changes.
+    /// Adds to the item's value as a counter.
     Add {
         /// What is added.
         delta: i64,
-        /// The sums that are allowed. `None`: all.
+        /// The allowed range of the result. `None`: unbounded.
         bounds: Option<RangeInclusive<i64>>,
         /// When it expires, if it is new.
         expiry: Expiry,
     },
     /// All items of its collection are deleted.
     Clear,
-    /// What only a session can do.
+    /// An action that applies only to sessions.
     Session(SessionAction),
 }
 
 /// What happens to a session. Each is the only step of its transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionAction {
-    /// It was in use at this time.
+    /// Extends the session, which was in use at this time.
     Slide(Millis),
-    /// It gets another key.
+    /// Gives the session a new key.
     Rotate {
         /// The new key.
         key: String,
-        /// The new value. `None`: it stays.
+        /// The new value. `None`: unchanged.
         value: Option<ItemValue>,
     },
     /// The session with this ID ends. The leader finds its key with a scan, because the rules read
     /// only single rows.
     End {
-        /// `None`: the caller's text is no ID.
+        /// `None`: the caller's text is not a valid ID.
         id: Option<SessionId>,
         /// The key that the scan has found.
         key: Option<String>,
@@ -264,7 +266,8 @@ impl ItemAction {
     pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
         let is_alone = path == StepPath::Alone;
         match self {
-            // Until the upgrade is final, a slide writes a row of the release before.
+            // Until the upgrade is finalized, a slide writes the row in the previous release's
+            // format.
             Self::Session(SessionAction::Slide(_)) => Feature::Sessions,
             Self::Session(_) | Self::Put { is_login: true, .. } => Feature::WholeSessions,
             Self::Put { stamp: Some(_), .. } => Feature::Sessions,
@@ -283,7 +286,7 @@ impl ItemAction {
 /// When an item expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    /// As its collection says.
+    /// After the collection's default lifetime.
     Default,
     /// At this time.
     At(Millis),
@@ -294,7 +297,8 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    /// That of a put. An item that comes back from an export gets no default.
+    /// The effective expiry of a put. An item that is restored from an export gets no default
+    /// expiry.
     pub(crate) fn of_put(self, restored: Option<Millis>) -> Self {
         if self == Expiry::Default && restored.is_some() {
             Expiry::Never
@@ -304,31 +308,31 @@ impl Expiry {
     }
 }
 
-/// One step of a pass over the items of an account. The leader finds its items with a scan, because
-/// the rules read only single rows.
+/// One step of the cleanup of an account's items. The leader finds the items with a scan, because
+/// evaluation reads only single rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tidy {
     /// The revision of the inventory that the scan has seen.
     pub revision: u64,
     /// The scan began after this item.
     pub after: Option<ItemPlace>,
-    /// It ended with this item. `None`: there are no more.
+    /// The scan ended with this item. `None`: there are no more.
     pub through: Option<ItemPlace>,
     /// The items to remove or to move.
     pub places: Vec<ItemPlace>,
-    /// When the first of the other items expires.
+    /// The earliest expiry among the remaining items.
     pub next_expiry: Option<Millis>,
 }
 
-/// Some of what a scan of the index of expiries has found.
+/// A batch of results from a scan of the expiry index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expire {
     /// The revision of the inventory that the scan has seen.
     pub revision: u64,
     /// The first entry of the whole index at that revision.
     pub first: Option<Stamp>,
-    /// Entries whose time has come.
+    /// The entries that are due.
     pub entries: Vec<ExpiryKey>,
-    /// Whether the scan has ended before the last such entry. Only its last step says so.
+    /// Whether the scan stopped before the last due entry. Only set in the scan's last step.
     pub has_more: bool,
 }

@@ -1,4 +1,4 @@
-//! The requests with which whole accounts come from another store.
+//! The requests that migrate whole accounts from another database.
 
 use holdfast_types::{Consents, LoginActivity, Millis, Secret};
 
@@ -16,7 +16,7 @@ pub struct Mirroring {
 /// What the source of a mirror has for an account.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SourceRow {
-    /// The account. Only the times of its past count.
+    /// The account exists. Only the times in its `Past` are used.
     Present(Box<(NewAccount, Past)>),
     /// No such user.
     Absent,
@@ -31,9 +31,9 @@ pub struct NewSecrets {
     pub credential_times: Vec<CredentialTimes>,
     /// The last logins.
     pub activity: LoginActivity,
-    /// Decisions in any order, and keys.
+    /// Consent decisions in any order, and purpose keys.
     pub consents: Consents,
-    /// Random bytes for the keys that are missing. They are no part of the request's identity.
+    /// Random seed for missing purpose keys. It is not part of the request digest.
     pub key_seed: Option<Secret<[u8; 32]>>,
 }
 
@@ -44,6 +44,6 @@ pub struct CredentialTimes {
     pub create: Option<Millis>,
     /// When it was last replaced.
     pub update: Option<Millis>,
-    /// When a login last named it.
+    /// When a login last used it.
     pub last_use: Option<Millis>,
 }

@@ -1,4 +1,4 @@
-//! The requests about consent, retention, and erasures that a restore repeats.
+//! The requests about consent, retention, and erasures that a restore re-applies.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,23 @@ pub enum Privacy {
     Consent(NewConsent),
     /// Applies the realm's rules for retention. Holdfast sends this without a request id.
     Retain,
-    /// The same, but only with the rules for attributes.
+    /// Like `Retain`, but applies only the rules for attributes.
     ExpireAttributes,
-    /// Repeats a purge in a restored state, whatever holds the account had then. An account that
-    /// did not exist yet gets its tombstone.
+    /// Re-applies a purge after a restore, regardless of the account's legal holds. An account that
+    /// did not exist yet gets a tombstone.
     PurgeAgain,
-    /// Repeats the destruction of this key in a restored state.
+    /// Re-applies the destruction of this purpose key after a restore.
     WithdrawAgain(PurposeKeyId),
-    /// Gives an account of a restored state the deletion and the holds that it had later.
+    /// After a restore, re-applies the deletion, holds and other changes that came later.
     Reinstate(Reinstatement),
-    /// Gives up secrets whose root key is lost, without reading them.
+    /// Discards secrets whose root key is lost, without reading them.
     GiveUp(Lost),
 }
 
-/// What has become of an account after a restored moment.
+/// The changes to an account after the restored point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reinstatement {
-    /// `None`: it stays as it is. `Some(None)`: it was undone.
+    /// The account's deletion. `None`: unchanged. `Some(None)`: it was undone.
     pub deletion: Option<Option<Deletion>>,
     /// When each hold was placed. `None`: it was lifted. Other holds stay as they are.
     pub holds: BTreeMap<CaseId, Option<Millis>>,
@@ -41,12 +41,12 @@ pub struct Reinstatement {
     pub removed: Vec<CanonicalIdentifier>,
 }
 
-/// What an account has that can no longer be opened.
+/// The data of an account that can no longer be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
     /// Its credentials.
     Credentials,
-    /// Its decisions and purpose keys.
+    /// Its consent decisions and purpose keys.
     Consents,
     /// Its items. Only the inventory changes, so the caller deletes their rows.
     Items,
@@ -57,8 +57,8 @@ pub enum Lost {
 pub struct NewConsent {
     /// The purpose.
     pub purpose: String,
-    /// For a grant: the key that the account gets if it has none. It is random, and no part of the
-    /// request's identity. `None`: a withdrawal.
+    /// For a grant: the key that the account gets if it has none. It is random, and not part of the
+    /// request digest. `None`: a withdrawal.
     pub key: Option<(PurposeKeyId, Secret<[u8; 32]>)>,
     /// The version of the text that the person was shown.
     pub text_version: String,

@@ -1,5 +1,5 @@
-//! Verification codes end with the events that make them obsolete. An ended code has expired: its
-//! time limit is the log clock of the change that ended it.
+//! Invalidates verification codes when a change makes them obsolete. An invalidated code looks
+//! expired: its expiry is set to the log time of that change.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,9 @@ use crate::normalize::is_same_mailbox;
 use crate::verification::hash_of_identifier;
 use crate::{Row, RowKey, View, kind};
 
-/// Ends the codes that a change of the account's record makes obsolete. A deletion, and its
-/// undoing, end all. An identifier that comes or goes ends those that are about it, so a code does
-/// not work again when its address is put back.
+/// Invalidates the codes that a change of the account's record makes obsolete. A deletion or
+/// undeletion invalidates all. Adding or removing an identifier invalidates its codes, so a code
+/// does not work again when its address is added back.
 pub(super) fn after_change<V: View>(
     draft: &mut Draft<'_, V>,
     before: &Account,
@@ -43,9 +43,9 @@ pub(super) fn after_change<V: View>(
     })
 }
 
-/// Ends the codes that a new or a revoked password makes obsolete: any of them may be in the hands
-/// of the person that the owner wants to lock out. `first` is the account if it had no password.
-/// Then it is signing up, and its addresses still have to be verified.
+/// Invalidates the codes that a new or revoked password makes obsolete: the person whom the owner
+/// wants to lock out may have any of them. `first` is set if the account had no password. It is
+/// then signing up, and its addresses still have to be verified.
 pub(super) fn after_new_password<V: View>(
     draft: &mut Draft<'_, V>,
     account: &AccountId,
@@ -75,7 +75,8 @@ pub(crate) fn end_codes<V: View>(
     account: &AccountId,
     is_obsolete: impl Fn(&VerificationCode) -> bool,
 ) -> Result<(), Stop<V::Error>> {
-    // A code that is only hidden would come back if the log clock is set back.
+    // A code that has expired only by the unconfirmed log clock would be valid again if the clock
+    // were set back.
     let sure_time = draft.ctx.sure_time();
     let mut codes = draft.as_planned::<kind::VerificationCodes>(account)?;
     let mut has_ended = false;

@@ -1,5 +1,5 @@
-//! The entries of the ledger of erasures. They follow from the change of an account's record, so an
-//! imported tombstone, merge, deletion or hold has one, too.
+//! Entries for the erasure ledger. They are derived from the change of an account's record, so
+//! imported tombstones, merges, deletions and holds get entries, too.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub(super) fn settle<V: View>(
     Ok(())
 }
 
-/// Notes what decides whether the account will be purged.
+/// Records the changes that decide whether the account will be purged: deletions and legal holds.
 fn note_requests<V: View>(draft: &mut Draft<'_, V>, before: Option<&Account>, after: &Account) {
     let (realm, account) = (draft.ctx.realm, || after.id.clone());
     if before.and_then(|before| before.deletion) != after.deletion {

@@ -1,8 +1,8 @@
 //! A legal hold keeps the values that the account had when the hold was placed.
 //!
-//! The first change after that copies the account to a row of its own, and the hold names that
-//! revision. So holds that are restored, or that are older than this rule, need no other code, and
-//! no change writes more than one copy.
+//! The first later change copies the account to a separate row, and the hold refers to that
+//! revision. So restored holds and holds from older releases need no special case, and no change
+//! writes more than one copy.
 
 use std::collections::BTreeSet;
 

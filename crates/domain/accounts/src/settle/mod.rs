@@ -1,10 +1,10 @@
-//! What follows from a change, whichever operation has made it.
+//! The side effects of a change, which are the same for all operations.
 //!
-//! An operation only says what an account and its credentials are afterwards. These modules compare
-//! that with what was before, and add the consequences to the plan: deadlines, ended codes and
-//! sessions, the claims and the use of secrets, kept revisions, entries of the ledger, and the
-//! rights that the caller needs. So a rule holds through replacements, merges and imports alike,
-//! and a new operation opens no detour.
+//! An operation only states the new account and its credentials. These modules compare them with
+//! the old state, and add the side effects to the plan: deadlines, ended codes and sessions, the
+//! claims and usage of secrets, held revisions, ledger entries, and the rights that the caller
+//! needs. So each rule holds for replacements, merges and imports alike, and a new operation cannot
+//! bypass it.
 
 mod codes;
 mod deadlines;
@@ -26,7 +26,7 @@ use crate::{ChangeKind, Right, Row, RowKey, View, items, kind, usage_of};
 
 pub(crate) use codes::{end_codes, store_codes};
 
-/// Adds what follows from the credentials that an operation has written.
+/// Adds the side effects of the credentials that an operation has written.
 pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) -> Result<(), Stop<V::Error>> {
     let changes = draft.credential_changes();
     if changes.iter().all(|change| change.before == change.after)
@@ -38,7 +38,7 @@ pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) ->
     if effect.after.state() == AccountState::Deleted {
         return Ok(());
     }
-    // An undone merge only returns to an account what was its own.
+    // Undoing a merge only returns an account's own credentials to it.
     let is_undo = effect.kind == Some(ChangeKind::MergeUndone);
     for change in &changes {
         let had: Vec<_> = secrets(&change.before).collect();
@@ -57,7 +57,7 @@ pub(crate) fn credentials<V: View>(draft: &mut Draft<'_, V>, effect: &Effect) ->
     usage::settle(draft, effect, changes)
 }
 
-/// Adds what follows from a change of an account's record.
+/// Adds the side effects of a change of an account's record.
 pub(crate) fn account<V: View>(
     draft: &mut Draft<'_, V>,
     kind: ChangeKind,
@@ -92,7 +92,7 @@ fn password(credentials: &[Credential]) -> Option<&Secret<String>> {
     })
 }
 
-/// Starts the count of failed logins anew. Otherwise one typing error could lock the account again.
+/// Resets the count of failed logins. Otherwise one typing error could lock the account again.
 fn forget_failures<V: View>(draft: &mut Draft<'_, V>, account: &AccountId) -> Result<(), Stop<V::Error>> {
     let activity = draft.as_planned::<kind::Activity>(account)?;
     if activity.failures > 0 {

@@ -1,5 +1,6 @@
-//! Which changes end the sessions of an account. They only change its header, from which the
-//! [`SessionStamp`](holdfast_types::SessionStamp) follows. `items::sessions` does the rest.
+//! Decides which changes end an account's sessions. They only update the account's header, from
+//! which the [`SessionStamp`](holdfast_types::SessionStamp) is derived. `items::sessions` does the
+//! rest.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
@@ -9,8 +10,8 @@ use crate::operation::LOCKED_OUT;
 use crate::secrets::secrets;
 use crate::{ChangeKind, Operation, View};
 
-/// Notes that the sessions end if a secret is gone, with which one of them may have begun, or if
-/// the request asks for that.
+/// Ends the account's sessions if a secret that may have started one was removed, or if the request
+/// asks for it.
 pub(super) fn after_credentials<V: View>(draft: &mut Draft<'_, V>, change: &CredentialChange) {
     let stays = |old: &Credential| match &old.value {
         CredentialValue::PasswordHash(_) if planted!("new-password-keeps-sessions") => true,
@@ -50,7 +51,8 @@ pub(super) fn settle<V: View>(
         None => 0,
         Some(before) if draft.has(Feature::Sessions) && ends(draft, kind, before, after) => {
             reached!("sessions.ended");
-            // A count would come again after a restore that keeps sessions, and revive its stamp.
+            // A time, not a counter: a counter could repeat after a restore that keeps sessions,
+            // and make an old session stamp valid again.
             draft.ctx.now.0.max(before.sessions_ended_ms + 1)
         }
         Some(before) => before.sessions_ended_ms,
@@ -61,7 +63,7 @@ fn ends<V: View>(draft: &Draft<'_, V>, kind: ChangeKind, before: &Account, after
     if kind == ChangeKind::MergeUndone {
         return !planted!("undone-merge-keeps-sessions");
     }
-    // A stranger can cause a lockout, so it must not log the owner out.
+    // Anyone can trigger a lockout with failed logins, so it must not log the owner out.
     let bans = |one: &&Restriction| one.code != LOCKED_OUT && one.stands_at(draft.ctx.sure_time());
     let is_new = |new: &Restriction| {
         let mut old = before.restrictions.iter().filter(bans);

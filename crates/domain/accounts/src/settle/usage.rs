@@ -1,8 +1,8 @@
-//! What a login has used up stays used.
+//! Replay protection: a counter value, time step or recovery code that a login has used stays used.
 //!
-//! Use belongs to a secret, not to the credential that has it. So each secret that a plan writes
-//! gets the highest use that any credential of the plan's accounts knows for it. An account also
-//! remembers the secrets that it has *retired*, in case they come back.
+//! Usage is tracked per secret, not per credential. So each secret that a plan writes gets the
+//! highest usage recorded for it in any credential of the plan's accounts. An account also
+//! remembers its *retired* (replaced or revoked) secrets, in case they are added again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub(super) fn settle<V: View>(
             draft.as_stored::<kind::Retired>(&change.account)?,
         );
     }
-    // The accounts of a merge belong to one person, so they share what they remember.
+    // The accounts of a merge belong to one person, so they share their retired secrets.
     let mut retired: Vec<RetiredSecret> = stored.values().flatten().copied().collect();
     let credentials = changes.iter().flat_map(|change| [&change.before, &change.after]);
     let known = credentials.flat_map(|credentials| uses(realm, credentials));
@@ -51,7 +51,8 @@ pub(super) fn settle<V: View>(
         .collect();
     let is_merge = effect.kind == Some(ChangeKind::Merged);
     for change in &changes {
-        // What a merge leaves behind comes back if it is undone, so only its use is remembered.
+        // Credentials that a merge leaves behind return if it is undone, so only their usage is
+        // remembered.
         retired.extend(uses(realm, &change.before).filter(|secret| !is_merge || secret.used > 0));
     }
     let mut seen = live;

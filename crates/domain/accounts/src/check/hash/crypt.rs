@@ -1,5 +1,5 @@
-//! The modular crypt format, which PHC strings have, too. Its rules hold for any scheme, so a login
-//! service can store a hash that the list of forms does not have.
+//! The modular crypt format, which includes PHC strings. Its rules apply to any scheme, so a login
+//! service can store a hash whose format Holdfast does not list.
 //!
 //! A hash begins with its scheme, and its fields are separated by `$`:
 //!
@@ -10,10 +10,10 @@
 //! | phpass | `$P$` or `$H$` and 31 characters; Drupal's `$S$` and 52 characters |
 //! | others | `$6$SALT$HASH`; the salt can be empty, and there can be settings before it |
 //!
-//! Argon2, scrypt and PBKDF2 can write hashes of any length. So a hash that was cut off differs
-//! from a whole one only if its last byte is incomplete, or if the settings state another length.
+//! Argon2, scrypt and PBKDF2 can produce hashes of any length. So truncation is detected only if
+//! the last byte is incomplete, or if the parameters state another length.
 
-/// For a text that is no hash, or a part of one with another scheme.
+/// The violation for a text that is not a hash, or is a truncated hash of an unknown scheme.
 pub(super) const NO_HASH: &str = "must be a whole hash in the PHC or modular crypt format, such as $argon2id$… or $2b$…, and never the secret itself";
 const PART_OF_PHC: &str = "is not a whole hash, which ends with settings, a salt and the hash itself";
 const PART_OF_BCRYPT: &str = "is not a whole bcrypt hash, which has 60 characters";
@@ -27,7 +27,7 @@ const DRUPAL_CHARACTERS: usize = 52;
 /// 14 characters in Base64.
 const HASH_CHARACTERS_MIN: usize = 14;
 
-/// Why a text is not a whole hash, as the description of a violation. `None` if it is one.
+/// Why a text is not a complete hash, as the description of a violation. `None` if it is valid.
 pub(super) fn fault(text: &str) -> Option<&'static str> {
     let Some((scheme, rest)) = text.strip_prefix('$').and_then(|rest| rest.split_once('$')) else {
         return Some(NO_HASH);
@@ -90,7 +90,7 @@ fn encoded_bytes(text: &str) -> Option<usize> {
     if digits.len() < text.len() && !text.len().is_multiple_of(4) {
         return None;
     }
-    // So many bits of the last digit belong to no byte. Every encoder sets them to 0.
+    // The number of padding bits in the last digit. Every encoder sets them to 0.
     let unused_bits = match digits.len() % 4 {
         0 => 0,
         2 => 4,

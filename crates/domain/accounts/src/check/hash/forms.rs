@@ -1,10 +1,10 @@
-//! The list of the forms of hashes, as regular expressions.
+//! The known hash formats, as regular expressions.
 //!
-//! A new form also needs a case in `examples/login_service/password_hashes.py`.
+//! A new format also needs a case in `examples/login_service/password_hashes.py`.
 
 use self::Rest::{Crypt, Is};
 
-/// What follows the start of a form.
+/// What follows the prefix of a hash format.
 pub(super) enum Rest {
     /// Whatever the modular crypt format allows.
     Crypt,
@@ -16,7 +16,8 @@ pub(super) enum Rest {
 pub(super) const LABELS: &str =
     r"(?i:\{(?:bcrypt|argon2(?:id?)?|ldap|(?:blf-|md5-|sha256-|sha512-)?crypt)(?:@SpringSecurity_v5_8)?\})";
 
-/// Each form has a name for reports, a start, and the rest. See [`expanded`] for the abbreviations.
+/// Each format has a name for reports, a prefix, and a pattern for the rest. See [`expanded`] for
+/// the abbreviations.
 #[rustfmt::skip]
 pub(super) const FORMS: &[(&str, &str, Rest)] = &[
     // PHC strings and the schemes of crypt(3).
@@ -80,7 +81,7 @@ pub(super) const FORMS: &[(&str, &str, Rest)] = &[
     ("ASP.NET Identity", r"AQAAAA[AEI]A", Is(r"<B>{74}==")),
     ("ASP.NET Identity", r"A[A-P]<B>{64}==", Is("")),
     ("Better Auth", r"<H>{32}:", Is(r"<H>{128}")),
-    // What an import makes of a hash whose parts are in separate fields.
+    // The formats in which an import stores a hash whose parts came in separate fields.
     ("md4", r"\$md4\$", Is(r"<PARTS>{22}")),
     ("md5", r"\$md5\$<PARTS>", Is(r"<B>{21}")),
     ("sha1", r"\$sha1\$<PARTS>{27}$", Is("")),
@@ -96,7 +97,7 @@ pub(super) const FORMS: &[(&str, &str, Rest)] = &[
 /// Replaces the abbreviations in a pattern.
 pub(super) fn expanded(pattern: &str) -> String {
     [
-        // The settings and the salt of an import's form, and a digit of its hash.
+        // The parameters and salt of an import's format, and one digit of its hash.
         ("<PARTS>", r"(?:(?:salt|pw)=<S>+\$)?<B>*\$<B>"),
         // One or more bytes in padded Base64.
         ("<BYTES>", "(?:<B>{4})*(?:<B>{4}|<B>{3}=|<B>{2}==)"),

@@ -1,8 +1,8 @@
 //! Names the parts in which a list of an account differs from its source's, such as
 //! `credentials.display_name`.
 //!
-//! A team may accept the loss of a part for all users. So a part must never stand for more than its
-//! name says. In doubt, the name is that of the whole list.
+//! An operator may accept the loss of a part for all users. So a part's name must never cover more
+//! than it says. If in doubt, the whole list is named.
 
 use holdfast_types::{Credential, CredentialKind, Decision, Identifier, Millis, Restriction};
 
@@ -11,8 +11,9 @@ use crate::secrets::has_same_secrets;
 /// A part's name, and whether two entries differ in it.
 type Part<T> = (&'static str, fn(&T, &T) -> bool);
 
-/// The differing `parts` of the entries that `is_same` pairs. Of the others, `lost` names those
-/// that the source lacks. Those that only it has are `kept`: they may have been revoked.
+/// The `parts` that differ between entries that `is_same` pairs. Unpaired entries are reported as
+/// `lost` if the source lacks them, and as `kept` if only the source has them (they may have been
+/// revoked).
 fn of_list<T>(
     [stored, source]: [&[T]; 2],
     is_same: fn(&T, &T) -> bool,
@@ -46,7 +47,7 @@ pub(super) fn of_credentials(stored: &[Credential], source: &[Credential]) -> Ve
         ("credentials.display_name", |a, b| {
             a.display_name != b.display_name
         }),
-        // A new name changes the time of the update, too.
+        // Renaming a credential also changes its update time.
         ("credentials.times", |a, b| {
             (a.create_time, a.last_use_time) != (b.create_time, b.last_use_time)
                 || (a.update_time != b.update_time && a.revision == b.revision)
@@ -117,7 +118,8 @@ pub(super) fn of_identifiers(stored: &[Identifier], source: &[Identifier]) -> Ve
 
 pub(super) fn of_restrictions(stored: &[Restriction], source: &[Restriction]) -> Vec<&'static str> {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
-    // A code that the account has for another reason cannot stand in, because it may be lifted.
+    // A restriction that the account has for another reason is no substitute, because it may be
+    // lifted.
     let is_kept = |one: &Restriction| {
         let stands_in =
             |other: &&Restriction| other.code == one.code || stored.iter().all(|any| any.code != other.code);

@@ -1,4 +1,4 @@
-//! Which steps may write a session, and the steps that only a session has.
+//! Decides which steps may write a session, and runs the steps that apply only to sessions.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
@@ -10,12 +10,12 @@ use super::steps::{self, Progress};
 use crate::draft::{Draft, Stop};
 use crate::{Expiry, ItemAction, ItemKey, ItemStep, Right, SessionAction, StepPath, View};
 
-/// The live sessions that a transaction has removed so far, by account and collection. Each lets it
-/// make one without a stamp, which continues it.
+/// The live sessions that a transaction has removed so far, by account and collection. For each,
+/// the transaction may write one successor without a session stamp.
 #[derive(Default)]
 pub(super) struct Removed(Vec<((AccountId, String), Option<Session>)>);
 
-/// Refuses a step that would make a session without a right to it, or one that never ends. Returns
+/// Refuses a step that would create a session without authorisation or without an expiry. Returns
 /// the session that the step writes.
 pub(super) fn admit<V: View>(
     draft: &mut Draft<'_, V>,
@@ -52,8 +52,8 @@ pub(super) fn admit<V: View>(
         return refuse(ItemObstacle::LifetimeMissing);
     }
     let old = draft.item(key)?;
-    // The caller chooses a new key, so it knows the token. That is also true of a rotation. A stamp
-    // starts a session anew, which gets round an absolute timeout and the order of evictions.
+    // The caller chooses the new key, so it knows the token, as in a rotation. A stamp also
+    // restarts a session, which bypasses the absolute timeout and the eviction order.
     let has_limits = || rules(draft, &key.place).session_rules != SessionRules::default();
     if old.is_none() || (stamp.is_some() && has_limits()) {
         draft.need(Right::LetIn);
@@ -122,12 +122,13 @@ pub(super) fn shown_expiry<V: View>(
     expiry.map(|time| session.map_or(time, |session| session.end(rules(draft, place), time)))
 }
 
-/// Only for a step that has passed its checks, whose collection is therefore declared.
+/// The rules of a step's collection. The step must have been validated, so that the collection is
+/// declared.
 fn rules<'a, V: View>(draft: &Draft<'a, V>, place: &ItemPlace) -> &'a Collection {
     &draft.ctx.realm.config.collections[&place.collection]
 }
 
-/// Carries out a step that only a session has.
+/// Runs a step that applies only to sessions.
 pub(super) fn act<V: View>(
     draft: &mut Draft<'_, V>,
     (index, key): (u32, &ItemKey),
@@ -174,14 +175,15 @@ pub(super) fn act<V: View>(
     Ok(())
 }
 
-/// A session after a use at this time. No time goes back, so uses may come twice and in any order.
+/// The session after a use at this time. Times never move backwards, so uses may be repeated or
+/// reordered.
 fn used_at<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, mut item: Item, time: Millis) -> Item {
     item.update_time = item.update_time.max(time);
     let idle_ms = item
         .session
         .and_then(|session| session.idle_ms(rules(draft, place)));
     let expiry = idle_ms.map(|ms| time.plus(ms));
-    // A session that its absolute timeout already limits gains nothing.
+    // A session that is already capped by its absolute timeout cannot be extended.
     if shown_expiry(draft, place, item.session, expiry) > item.expire_time {
         item.expire_time = expiry;
         item.counted_from = draft.ctx.doubted_stamp().map(|now| now.era().at(time));
@@ -228,14 +230,14 @@ fn end<V: View>(
             .and_then(|item| item.session)
             .is_some_and(|session| session.id == id)
     {
-        // A logout must also end a session that is only hidden.
+        // A logout must also end a session that has expired only by the unconfirmed log clock.
         let is_live = draft.item_or_hidden(&key)?.is_some();
         if is_live {
             draft.set_item(&key, None)?;
         }
         return Ok(is_live);
     }
-    // The session may have got another key since the scan.
+    // The session's key may have been rotated since the scan.
     if draft.inventory(account).revision != revision + 1 && !planted!("rotation-escapes-an-end") {
         reached!("sessions.scan-outdated");
         return Err(Rejection::ScanOutdated.into());

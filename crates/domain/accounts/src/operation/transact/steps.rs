@@ -14,10 +14,10 @@ use crate::{Expiry, ItemAction, ItemCondition, ItemKey, ItemStep, ItemsDone, Rig
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) done: ItemsDone,
-    /// The size of what is written again although the request does not contain it.
+    /// The bytes that are rewritten although the request does not contain them.
     pub(super) rewritten_bytes: u64,
     pub(super) removed_sessions: sessions::Removed,
-    /// The new sessions of logins, which may need room.
+    /// The sessions that logins have created, which may evict others.
     pub(super) logins: Vec<ItemKey>,
 }
 
@@ -37,12 +37,13 @@ pub(super) fn require(condition: &ItemCondition, item: Option<&Item>) -> Result<
     }
 }
 
-/// A value may be a secret code, and hashes compare in constant time.
+/// Compares hashes, which takes constant time, because a value may be a secret code.
 fn is_same(one: &ItemValue, other: &ItemValue) -> bool {
     discriminant(one) == discriminant(other) && blake3::hash(one.as_bytes()) == blake3::hash(other.as_bytes())
 }
 
-/// Carries out the step at this position. `session` is what it writes if its item is one.
+/// Runs the step at this position. `session` is the session data to write, if the item is a
+/// session.
 pub(super) fn act<V: View>(
     draft: &mut Draft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
@@ -203,7 +204,8 @@ impl End {
         }
     }
 
-    /// An item may be older than the longest lifetime of its collection. Its new value is not.
+    /// The expiry that an item keeps when its value changes. The old expiry may exceed the
+    /// collection's maximum lifetime, but that of the new value must not.
     fn kept<V: View>(draft: &Draft<'_, V>, place: &ItemPlace, item: &Item) -> Self {
         let rules = draft.ctx.realm.config.collections.get(&place.collection);
         if let Some(ms) = rules.and_then(Collection::ttl_max_ms)
@@ -241,15 +243,15 @@ fn put<V: View>(
     Ok(())
 }
 
-/// The request's caller, if its values count against a share.
+/// The request's caller, if its values count against a quota.
 pub(super) fn payer<V: View>(draft: &Draft<'_, V>) -> Option<String> {
     let caller = draft.request.caller.as_str();
     let has_limit = draft.ctx.realm.config.share_of(caller).stored_bytes_max > 0;
     has_limit.then(|| caller.to_owned())
 }
 
-/// Deletes an item, and keeps its value for as long as the request may be sent again. The request's
-/// record cannot have it, because a purge would not find it there.
+/// Deletes an item, and keeps a copy for as long as the request may be retried. The copy cannot go
+/// in the request record, because a purge would not find it there.
 fn take<V: View>(
     draft: &mut Draft<'_, V>,
     key: &ItemKey,
@@ -275,8 +277,8 @@ fn take<V: View>(
     Ok(())
 }
 
-/// Refuses a new item in a full collection. One that is too full, because its limit was lowered or
-/// because of a merge, may still change and shrink. What was exported from it can be restored.
+/// Refuses a new item in a full collection. A collection that is over its limit, after a merge or
+/// because the limit was lowered, may still change and shrink. Its exported items can be restored.
 pub(super) fn check_limits<V: View>(
     draft: &mut Draft<'_, V>,
     step: &ItemStep,
@@ -287,7 +289,7 @@ pub(super) fn check_limits<V: View>(
         return Ok(());
     };
     let (before, after) = draft.item_counts(&key.account, name);
-    // New sessions must not wait for the clocks, although the removal of expired ones does.
+    // An unconfirmed log clock delays the removal of expired sessions, but must not block new ones.
     let room = 1 + u64::from(rules.default_ttl_ms.is_some() && draft.is_pass_delayed(&key.account));
     if let ItemAction::Put {
         value,
